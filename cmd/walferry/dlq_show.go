@@ -16,7 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/publish/halt"
 )
@@ -74,7 +74,7 @@ func dlqShowCommand(p *process) *command {
 type shownEvents struct {
 	Database string             `json:"database"`
 	Halted   *halt.PoisonNote   `json:"halted,omitempty"`
-	Next     *guard.Step        `json:"next,omitempty"` // the step that ends the halt
+	Next     *flow.Step         `json:"next,omitempty"` // the step that ends the halt
 	Decided  []*halt.PoisonNote `json:"decided,omitempty"`
 	Letters  []dlq.Detail       `json:"dead_letters,omitempty"`
 	More     bool               `json:"more_dead_letters,omitempty"`
@@ -109,7 +109,7 @@ func showEvents(ctx context.Context, w io.Writer, path string, db database.DB, n
 	printNotes(w, db.Database.Name, p, lost == nil)
 	switch {
 	case lost != nil:
-		s.Next = &guard.Step{Action: lost.Hint, Command: []string{"walferry", "repair", "--database", s.Database}}
+		s.Next = &flow.Step{Action: lost.Hint, Command: []string{"walferry", "repair", "--database", s.Database}}
 		s.Next = inFile(s.Next, path)
 		printf(w, "%s: %s\n  next    %s:\n          %s\n", s.Database, lost.Reason, lost.Hint, s.Next.Line())
 	case p.Note != nil:
@@ -204,7 +204,7 @@ func printNotes(w io.Writer, db string, p *halt.Poisoned, inEffect bool) {
 }
 
 // printWayOut prints how to get past the event of n.
-func printWayOut(w io.Writer, db database.DB, n *halt.PoisonNote, next *guard.Step) {
+func printWayOut(w io.Writer, db database.DB, n *halt.PoisonNote, next *flow.Step) {
 	command := next.Line()
 	switch noRow := halt.WhyNoRow(db, n); {
 	case !n.WithoutPayload:
@@ -242,12 +242,12 @@ func printWayOut(w io.Writer, db database.DB, n *halt.PoisonNote, next *guard.St
 }
 
 // nextAfter returns the step that passes the event of n, as the verdict on a halt has it.
-func nextAfter(path string, db database.DB, n *halt.PoisonNote) *guard.Step {
-	return inFile(guard.JudgeHalt(database.DeploymentOf(db), halt.Facts(db, n)).Next, path)
+func nextAfter(path string, db database.DB, n *halt.PoisonNote) *flow.Step {
+	return inFile(flow.JudgeHalt(database.DeploymentOf(db), halt.Facts(db, n)).Next, path)
 }
 
 // inFile returns a step whose command reads the configuration that this one has read.
-func inFile(next *guard.Step, path string) *guard.Step {
+func inFile(next *flow.Step, path string) *flow.Step {
 	if path == fromEnvironment {
 		return next
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/lib/hint"
 )
 
@@ -138,29 +138,29 @@ func TestEachCommandInAMessageExists(t *testing.T) {
 }
 
 // stepsOfVerdicts returns the next steps for facts that lead to each command.
-func stepsOfVerdicts() (steps []*guard.Step) {
+func stepsOfVerdicts() (steps []*flow.Step) {
 	const position = "7000/1/0/16B3748/0"
-	all := []guard.Facts{
-		{Watch: &guard.Watch{Dropped: true}},
-		{Inquiry: &guard.Inquiry{}},
-		{Inquiry: &guard.Inquiry{Stop: &guard.Halt{}}},
-		{Inquiry: &guard.Inquiry{Paused: true}},
-		{Inquiry: &guard.Inquiry{Look: guard.Look{Problem: "refused"}}},
-		{Instance: &guard.Instance{EventFails: true, Session: &guard.Session{WaitsFor: guard.Broker}}},
+	all := []flow.Facts{
+		{Watch: &flow.Watch{Dropped: true}},
+		{Inquiry: &flow.Inquiry{}},
+		{Inquiry: &flow.Inquiry{Stop: &flow.Halt{}}},
+		{Inquiry: &flow.Inquiry{Paused: true}},
+		{Inquiry: &flow.Inquiry{Look: flow.Look{Problem: "refused"}}},
+		{Instance: &flow.Instance{EventFails: true, Session: &flow.Session{WaitsFor: flow.Broker}}},
 	}
-	for _, h := range []guard.Halt{
-		{Damage: guard.NeverSetUp},
-		{Damage: guard.Gone},
-		{Event: &guard.Event{Position: position}},
-		{Event: &guard.Event{Position: position, Unsendable: true}},
-		{Event: &guard.Event{Position: position, WithoutPayload: true, NoRow: "it has no row"}},
+	for _, h := range []flow.Halt{
+		{Damage: flow.NeverSetUp},
+		{Damage: flow.Gone},
+		{Event: &flow.Event{Position: position}},
+		{Event: &flow.Event{Position: position, Unsendable: true}},
+		{Event: &flow.Event{Position: position, WithoutPayload: true, NoRow: "it has no row"}},
 	} {
-		all = append(all, guard.Facts{Instance: &guard.Instance{Halt: &h}})
+		all = append(all, flow.Facts{Instance: &flow.Instance{Halt: &h}})
 	}
 	for _, f := range all {
 		for _, noStore := range []bool{false, true} {
-			f.Deployment = guard.Deployment{Database: "-my shop", NoStore: noStore}
-			if next := guard.Judge(f).Next; next.Command != nil || !noStore { // without a store, no command passes an event
+			f.Deployment = flow.Deployment{Database: "-my shop", NoStore: noStore}
+			if next := flow.Judge(f).Next; next.Command != nil || !noStore { // without a store, no command passes an event
 				steps = append(steps, next.WithFile("my file.yaml"))
 			}
 		}

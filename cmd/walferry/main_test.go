@@ -24,7 +24,7 @@ import (
 	"github.com/walferry/walferry/internal/commands/reconcile"
 	"github.com/walferry/walferry/internal/commands/status"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/testkit/servers"
@@ -512,14 +512,14 @@ func TestReportsForPeople(t *testing.T) {
 				Name: "walferry", Active: true, WALStatus: "reserved", RestartLSN: "0/1500000", ConfirmedFlushLSN: "0/1500100",
 				RestartLagBytes: 3 << 20, ConfirmedLagBytes: 2048, SafeWALSizeBytes: -1,
 			},
-			Assessment: guard.Assessment{Progress: &guard.Judgement{Verdict: guard.Flowing}}, Behind: new(0.5),
+			Assessment: flow.Assessment{Progress: &flow.Judgement{Verdict: flow.Flowing}}, Behind: new(0.5),
 			Running: &monitor.Status{
 				State: monitor.Streaming, Role: "leader", Ready: true, Inflight: 7, Sessions: 2, LastEvent: time.Now().Add(-3 * time.Minute),
 				Retention: &monitor.RetentionStatus{Slot: "keep", From: "0/1400000", WAL: 4 << 20, Problem: "nothing advances it"},
 			},
 		},
 		{
-			Database: "billing", Assessment: guard.Assessment{Progress: guard.Judge(guard.Facts{Watch: &guard.Watch{Dropped: true}})},
+			Database: "billing", Assessment: flow.Assessment{Progress: flow.Judge(flow.Facts{Watch: &flow.Watch{Dropped: true}})},
 			Running: &monitor.Status{State: monitor.SlotLost, Role: "none"}, Errors: []string{"no slot"},
 		},
 	}, false)

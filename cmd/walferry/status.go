@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/commands/status"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/plural"
@@ -75,7 +75,7 @@ func statusError(reports []status.Report, ignoreHalt bool) error {
 		case r.SlotUnusable():
 			all = append(all, fmt.Errorf("database %s: its source cannot be read", r.Database))
 		case ignoreHalt:
-		case r.Progress.Is(guard.Stalled):
+		case r.Progress.Is(flow.Stalled):
 			all = append(all, fmt.Errorf("database %s is %s", r.Database, r.Progress.Name()))
 		case r.Progress.Alarming():
 			all = append(all, fmt.Errorf("database %s may be stalled", r.Database))
@@ -105,7 +105,7 @@ func urgency(r status.Report) int {
 	switch {
 	case statusError([]status.Report{r}, false) != nil:
 		return 2
-	case !r.Progress.Is(guard.Flowing), hasLetters, keepsRows, hasWarnings:
+	case !r.Progress.Is(flow.Flowing), hasLetters, keepsRows, hasWarnings:
 		return 1
 	}
 	return 0
@@ -181,7 +181,7 @@ func printReports(out io.Writer, a *advisor, reports []status.Report, brief bool
 	urgentFirst := func(a, b status.Report) int { return cmp.Compare(urgency(b), urgency(a)) }
 	for _, r := range slices.SortedStableFunc(slices.Values(reports), urgentFirst) {
 		w := a.text(table, r.Database)
-		blamesBroker := r.Progress.Alarming() && r.Progress.Side == guard.Broker
+		blamesBroker := r.Progress.Alarming() && r.Progress.Side == flow.Broker
 		details := unless(brief && (isHealthy(r) || blamesBroker), w)
 		effects := unless(brief && blamesBroker, w)
 		errs := &shownErrors{} // for each database, so that its verdict can be read alone

@@ -8,7 +8,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"github.com/walferry/walferry/internal/audit"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 )
 
@@ -21,7 +21,7 @@ func words(s monitor.Status) (mood, text string) {
 	case s.Progress.Lost() && s.State != monitor.SlotLost:
 		return "bad", "Halted: the slot is lost"
 	case s.State.Halted():
-	case s.Progress.Is(guard.Stalled):
+	case s.Progress.Is(flow.Stalled):
 		return "bad", stalled
 	case mood == "bad":
 	case s.Room.Critical():
@@ -29,9 +29,9 @@ func words(s monitor.Status) (mood, text string) {
 	case s.Audit.Alarming():
 		return "bad", "The outbox has unsent rows"
 	case mood == "busy":
-	case s.Progress.Is(guard.Decoding):
+	case s.Progress.Is(flow.Decoding):
 		return "busy", "Decoding a large transaction"
-	case s.Progress.Is(guard.Unknown):
+	case s.Progress.Is(flow.Unknown):
 		return "busy", "Unknown whether events move"
 	case s.Room.Tight():
 		return "busy", "The slot keeps over half of its limit"
@@ -89,7 +89,7 @@ const mebibyte = 1 << 20
 
 // walChart shows the WAL that the slots keep. If there is a limit, that is the top of the chart, unless they have exceeded it.
 func walChart(s view, h *history) chart {
-	present, limit := "unknown", cmp.Or(s.Room, &guard.Room{}).Limit
+	present, limit := "unknown", cmp.Or(s.Room, &flow.Room{}).Limit
 	if s.WALStatus != "" {
 		present = short(float64(s.kept()) / mebibyte)
 	}

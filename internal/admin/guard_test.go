@@ -8,12 +8,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/walferry/walferry/internal/admin"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 )
 
 func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
-	stalled := &guard.Judgement{Verdict: guard.Stalled, Side: guard.Other, Reason: "it does not move", Cure: "`SELECT pg_catalog.pg_terminate_backend(7)`"}
+	stalled := &flow.Judgement{Verdict: flow.Stalled, Side: flow.Other, Reason: "it does not move", Cure: "`SELECT pg_catalog.pg_terminate_backend(7)`"}
 	for name, test := range map[string]struct {
 		edit func(*monitor.Status)
 		want []string
@@ -25,19 +25,19 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 		},
 		"blind": {
 			func(s *monitor.Status) {
-				s.Progress = &guard.Judgement{Verdict: guard.Unknown, Reason: "the slot cannot be read"}
+				s.Progress = &flow.Judgement{Verdict: flow.Unknown, Reason: "the slot cannot be read"}
 			},
 			[]string{`class="busy"`, "Unknown whether events move", "the slot cannot be read"},
 		},
-		"decoding": {func(s *monitor.Status) { s.Progress = &guard.Judgement{Verdict: guard.Decoding} }, []string{`class="busy"`, "large transaction"}},
+		"decoding": {func(s *monitor.Status) { s.Progress = &flow.Judgement{Verdict: flow.Decoding} }, []string{`class="busy"`, "large transaction"}},
 		"blocked": {
 			func(s *monitor.Status) { s.State, s.Reason = monitor.Blocked, "no queue is bound" },
 			[]string{`class="bad"`, "Stalled: events wait", "no queue is bound"},
 		},
 		"paused, and close to the limit": {
 			func(s *monitor.Status) {
-				s.State, s.Room = monitor.Paused, &guard.Room{Limit: 512 << 20, Left: 57 << 20, Used: 0.89}
-				s.HeldBackBy = &guard.Transaction{PID: 4711, Application: "report", Seconds: 300}
+				s.State, s.Room = monitor.Paused, &flow.Room{Limit: 512 << 20, Left: 57 << 20, Used: 0.89}
+				s.HeldBackBy = &flow.Transaction{PID: 4711, Application: "report", Seconds: 300}
 			},
 			[]string{`class="bad"`, "89 % of the limit of 512 MiB", `class="limit"`, "pid 4711", "5 min", "<code>SELECT pg_catalog.pg_terminate_backend(4711)</code>", "max_slot_wal_keep_size"},
 		},
@@ -56,7 +56,7 @@ func TestThePageIsGreenOnlyWithEvidence(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := &told{status: monitor.Status{
-				Database: "shop", State: monitor.Streaming, Role: "leader", Ready: true, WALStatus: "reserved", Progress: &guard.Judgement{Verdict: guard.Flowing},
+				Database: "shop", State: monitor.Streaming, Role: "leader", Ready: true, WALStatus: "reserved", Progress: &flow.Judgement{Verdict: flow.Flowing},
 			}}
 			b.tell(test.edit)
 			mustShow(t, read(t, admin.Handler(t.Context(), b.statuses, alone, prometheus.NewRegistry(), "")), test.want...)

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"strings"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/state"
@@ -25,7 +25,7 @@ func newView(own monitor.Status, roster instance.Roster) view {
 	own.Local.FailingStore = roster.FailingStore
 	v := view{Status: own, Roster: roster, ownEvents: own.Events}
 	v.Progress = monitor.Verdict(&own)
-	if own.State == monitor.OnStandby && v.Progress.Is(guard.Stalled) { // its reason is that of the watch, which knows less
+	if own.State == monitor.OnStandby && v.Progress.Is(flow.Stalled) { // its reason is that of the watch, which knows less
 		v.Reason = v.Progress.Reason
 	}
 	v.Retained = max(own.Local.Retained, cmp.Or(own.Retention, &monitor.RetentionStatus{}).WAL)

@@ -21,7 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -33,7 +33,7 @@ import (
 	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/internal/wiring"
@@ -142,7 +142,7 @@ func newBridge(process wiring.Process, o Options) *Bridge {
 	b.out.CheckFile = b.checkFile
 	b.out.OtherLeader = o.OtherLeader
 	b.source = wiring.Runner(b.out)
-	m.Watcher = guard.NewWatcher(db.Source().Target(), b.own, o.Log)
+	m.Watcher = flow.NewWatcher(db.Source().Target(), b.own, o.Log)
 	m.Watcher.Compared = b.forgiveWhileIdle
 	o.Metrics.add(b)
 	return b
@@ -274,9 +274,9 @@ func (b *Bridge) sessionFailed(v classification, err error) {
 	if v.class == Standby {
 		return // another instance holds the slot, so no session ran; the source reports that
 	}
-	var refusal *guard.Refusal
+	var refusal *flow.Refusal
 	if isOld := b.awaitsNewPrimary(err); isOld || b.waitsOut(err) {
-		refusal = &guard.Refusal{Reason: err.Error(), Hint: v.hint, ByBroker: wiring.IsStateDenied(err), ByOldPrimary: isOld}
+		refusal = &flow.Refusal{Reason: err.Error(), Hint: v.hint, ByBroker: wiring.IsStateDenied(err), ByOldPrimary: isOld}
 	}
 	n := b.out.NoteOf(err)
 	err = halt.Naming(n, err)
@@ -403,7 +403,7 @@ func (b *Bridge) compare(ctx context.Context) (refusal, err error) {
 		return refusal, nil
 	}
 	b.mustCompare = false
-	for _, d := range differences.With(edit.NeedsStep) {
+	for _, d := range differences.With(configchange.NeedsStep) {
 		b.options.Log.Warn().Str("hint", d.Next).Msg(d.Reason)
 	}
 	return nil, nil
@@ -428,7 +428,7 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 	if isAboutSlot := (v.class == Lost || v.class == Gap) && !b.options.Database.Polls(); isAboutSlot {
 		facts.OtherLeader = b.options.OtherLeader(ctx)
 	}
-	verdict := guard.JudgeHalt(database.DeploymentOf(b.out.DB), facts)
+	verdict := flow.JudgeHalt(database.DeploymentOf(b.out.DB), facts)
 
 	logged := classification{class: v.class, hint: facts.Hint} // the verdict may have the id of the event, which is user data
 	switch {
@@ -437,9 +437,9 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		logged = v
 	case b.out.DB.Store == nil: // no note outlives the process, so its last error must name the event
 		v.hint = verdict.Cure
-		unnamed := &guard.Event{Unsendable: facts.Event.Unsendable, Internal: facts.Event.Internal, Advice: facts.Event.Advice}
-		withoutID := &guard.Halt{Hint: facts.Hint, Event: unnamed}
-		logged.hint = guard.JudgeHalt(database.DeploymentOf(b.out.DB), withoutID).Cure
+		unnamed := &flow.Event{Unsendable: facts.Event.Unsendable, Internal: facts.Event.Internal, Advice: facts.Event.Advice}
+		withoutID := &flow.Halt{Hint: facts.Hint, Event: unnamed}
+		logged.hint = flow.JudgeHalt(database.DeploymentOf(b.out.DB), withoutID).Cure
 	}
 	state, text := monitor.Failed, "stopped"
 	switch v.class {
@@ -453,7 +453,7 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 		recordEnd(r, state, n, named)
 		r.Hint = verdict.Cure
 		r.Local.Halt = facts
-		r.Local.ForeignFile = errors.Is(err, edit.ErrRefused)
+		r.Local.ForeignFile = errors.Is(err, configchange.ErrRefused)
 	})
 	b.keepHalt(err)
 	b.failed.reset()
@@ -461,7 +461,7 @@ func (b *Bridge) halt(ctx context.Context, v classification, err error) *Error {
 }
 
 // addEvent adds the event of n to the facts of a halt. wayOut may be nil.
-func (b *Bridge) addEvent(facts *guard.Halt, n *halt.PoisonNote, wayOut *hint.AroundWayOut) {
+func (b *Bridge) addEvent(facts *flow.Halt, n *halt.PoisonNote, wayOut *hint.AroundWayOut) {
 	var notDiverted string
 	if n.NotDiverted != "" {
 		notDiverted = n.NotDiverted + "; "
@@ -475,13 +475,13 @@ func (b *Bridge) addEvent(facts *guard.Halt, n *halt.PoisonNote, wayOut *hint.Ar
 
 // inspect finds out whether a command can end a halt, by the checks that `walferry status` and `walferry repair` make. It returns err, or the
 // cause behind it.
-func (b *Bridge) inspect(ctx context.Context, v classification, err error) (*guard.Halt, error) {
+func (b *Bridge) inspect(ctx context.Context, v classification, err error) (*flow.Halt, error) {
 	missing := wiring.IsMissing(err)
 	switch {
 	case wal.IsOlderSlot(err) && b.out.DB.Store != nil:
-		return &guard.Halt{Hint: v.hint, Damage: guard.Gap}, err
+		return &flow.Halt{Hint: v.hint, Damage: flow.Gap}, err
 	case !missing && v.class != Lost && v.class != Gap:
-		return &guard.Halt{Hint: v.hint}, err
+		return &flow.Halt{Hint: v.hint}, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
@@ -492,11 +492,11 @@ func (b *Bridge) inspect(ctx context.Context, v classification, err error) (*gua
 	case damage != nil:
 		return damage.Halt("", v.hint), err
 	case missing && match.Of[*hint.Error](failed): // such as the slot of another database
-		return &guard.Halt{Hint: classify(failed).hint}, failed
+		return &flow.Halt{Hint: classify(failed).hint}, failed
 	case v.class == Lost: // that needs no answer
-		return &guard.Halt{Hint: v.hint, Damage: guard.Gap}, err
+		return &flow.Halt{Hint: v.hint, Damage: flow.Gap}, err
 	}
-	return &guard.Halt{Hint: v.hint}, err
+	return &flow.Halt{Hint: v.hint}, err
 }
 
 // awaitDecision blocks after an unpublishable event has halted the bridge. It returns true once the operator has decided what to do, or the event
@@ -594,7 +594,7 @@ func (b *Bridge) countProvisional(hasLed bool) {
 // The stored progress does not tell which have advanced, but a broken one would have ended its session.
 const reachesEachTable = 10 * time.Minute
 
-// forgiveWhileIdle is guard.Watcher.Compared. It forgives the errors of a bridge that has stood by
+// forgiveWhileIdle is flow.Watcher.Compared. It forgives the errors of a bridge that has stood by
 // or paused from one look to the next.
 //
 // Two instances that fail in turn see each other hold the source, perhaps for long.

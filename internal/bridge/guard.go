@@ -6,7 +6,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/wait"
 )
@@ -19,10 +19,10 @@ func (b *Bridge) Guard(ctx context.Context) error {
 }
 
 // own tells the guard what only this instance knows.
-func (b *Bridge) own() guard.Own {
+func (b *Bridge) own() flow.Own {
 	r := b.monitor.Record()
 	_, triesAgain := b.monitor.KeptHalt()
-	known := guard.Own{Halted: r.State.Halted() || triesAgain, Paused: r.State == monitor.Paused, Stored: r.Stored}
+	known := flow.Own{Halted: r.State.Halted() || triesAgain, Paused: r.State == monitor.Paused, Stored: r.Stored}
 	known.Idle = r.State == monitor.Paused || r.State == monitor.Failed || r.State == monitor.Waiting || r.State == monitor.OnStandby
 	if stored := r.Local.Stored; r.State == monitor.OnStandby && stored != nil { // the checkpoint moves only by hundreds of events
 		known.Partial.Acknowledged = stored.Acknowledged
@@ -43,16 +43,16 @@ var (
 // collectGuard reports the guard's gauges.
 func collectGuard(s *monitor.Status, set func(gauge *prometheus.Desc, value float64, label ...string)) {
 	p := s.Progress
-	verdict := guard.Unknown
+	verdict := flow.Unknown
 	if p != nil {
 		verdict = p.Verdict
 	}
-	for _, v := range guard.Verdicts() {
+	for _, v := range flow.Verdicts() {
 		set(progressGauge, oneIf(verdict == v), string(v))
 	}
-	if verdict != guard.Unknown {
+	if verdict != flow.Unknown {
 		set(waitingGauge, p.Seconds)
-		for _, side := range guard.Sides() {
+		for _, side := range flow.Sides() {
 			set(stalledGauge, oneIf(p.Side == side), string(side))
 		}
 	}
@@ -64,6 +64,6 @@ func collectGuard(s *monitor.Status, set func(gauge *prometheus.Desc, value floa
 		}
 	}
 	if s.WALStatus != "" {
-		set(heldBackGauge, cmp.Or(s.HeldBackBy, &guard.Transaction{}).Seconds)
+		set(heldBackGauge, cmp.Or(s.HeldBackBy, &flow.Transaction{}).Seconds)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 )
 
@@ -171,7 +171,7 @@ func (m *Metrics) Collect(to chan<- prometheus.Metric) {
 		if s.WALStatus != "" {
 			set(restartLagGauge, float64(s.RestartLag))
 			set(confirmedLagGauge, float64(s.ConfirmedLag))
-			stalledByStandby := s.Progress != nil && s.Progress.Side == guard.Standby
+			stalledByStandby := s.Progress != nil && s.Progress.Side == flow.Standby
 			set(standbyGauge, oneIf(s.WaitsFor == "standby" || stalledByStandby))
 			set(synchronousGauge, oneIf(s.Synchronous))
 			for _, status := range []string{"reserved", "extended", "unreserved", "lost"} {

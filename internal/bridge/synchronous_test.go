@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/testkit/walsender"
 )
@@ -31,7 +31,7 @@ func (r *rig) mustHaveVisible(n int, when string) {
 	}
 }
 
-func (r *rig) mustHaveVerdict(verdict guard.Verdict, side guard.Side) {
+func (r *rig) mustHaveVerdict(verdict flow.Verdict, side flow.Side) {
 	r.t.Helper()
 	if p := r.bridge.Status().Progress; p.Verdict != verdict || p.Side != side {
 		r.t.Errorf("got the verdict %+v, want %s with the side %q", p, verdict, side)
@@ -60,7 +60,7 @@ func TestAnEventWaitsForItsCommit(t *testing.T) {
 		r.start()
 		sleep(3 * time.Minute)
 		r.mustHaveVisible(1, "while the COMMIT waits")
-		r.mustHaveVerdict(guard.Stalled, guard.Standby)
+		r.mustHaveVerdict(flow.Stalled, flow.Standby)
 		if s := r.bridge.Status(); s.Sessions != 1 || s.WaitsFor != "standby" || r.pg.Confirmed() != earlier.EndLSN {
 			t.Errorf("got the slot at %s and %+v, want %s and one session that waits", r.pg.Confirmed(), s, earlier.EndLSN)
 		}
@@ -206,7 +206,7 @@ func TestUnderTheWildcardAnOpenTransactionDelaysOnlyTheConfirmation(t *testing.T
 		last := r.commit(outboxRow(0))
 		sleep(10 * time.Minute)
 		r.mustHaveVisible(1, "beside the open transaction")
-		r.mustHaveVerdict(guard.Flowing, "")
+		r.mustHaveVerdict(flow.Flowing, "")
 		if s := r.bridge.Status(); !s.Ready || s.ConfirmedLag != 0 || s.Behind != 0 || r.pg.Confirmed() != start {
 			t.Errorf("got the slot at %s and %+v, want %s and no lag", r.pg.Confirmed(), s, start)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/commands/columnguess"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/delivery/cascades"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/webroles"
@@ -67,7 +67,7 @@ func InspectTables(ctx context.Context, db database.DB, conn *pgx.Conn) (found f
 	if err != nil {
 		return nil, fmt.Errorf("read the permissions and columns of the outbox tables: %w", err)
 	}
-	cascades, err := deletion.Review(ctx, conn, db.Settings)
+	cascades, err := cascades.Review(ctx, conn, db.Settings)
 	if err != nil {
 		return nil, err
 	}

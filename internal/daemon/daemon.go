@@ -33,7 +33,7 @@ import (
 	"github.com/walferry/walferry/internal/commands/repair"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/health/tracing"
 	"github.com/walferry/walferry/internal/instance"
@@ -41,7 +41,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -479,12 +479,12 @@ func adviseWaiting(s *monitor.Status) {
 	if lost := s.State == monitor.SlotLost || s.State == monitor.InGap; !lost || s.Local.Halt == nil {
 		return
 	}
-	s.Local.Halt = &guard.Halt{
+	s.Local.Halt = &flow.Halt{
 		Reason:      s.Local.Halt.Reason,
 		Hint:        "wait, and delete no rows: this instance has --recover, and its log shows each attempt",
 		OtherLeader: s.Local.Halt.OtherLeader,
 	}
-	s.Hint = guard.JudgeHalt(s.Local.Deployment, s.Local.Halt).Cure
+	s.Hint = flow.JudgeHalt(s.Local.Deployment, s.Local.Halt).Cure
 }
 
 // ErrNoReload is for Options.Load to wrap if the process can never reload. That is logged, and does not count as a failed reload.
@@ -743,7 +743,7 @@ func (d *Daemon) runMember(ctx context.Context, m *member) {
 	defer m.stop()
 	m.err = d.runBridge(ctx, m)
 	m.noteStop(ctx)
-	isRefused := errors.Is(m.err, edit.ErrRefused) // the slots of such a file may be another deployment's
+	isRefused := errors.Is(m.err, configchange.ErrRefused) // the slots of such a file may be another deployment's
 	needsGuard := m.err != nil && !isRefused
 
 	close(m.ended)

@@ -15,7 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/publish/halt"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 )
 
 // member is the bridge of one database, with the configuration that it was made from, and with the
@@ -109,7 +109,7 @@ func (m *member) noteStop(ctx context.Context) {
 	if !failed || db.Store == nil || ctx.Err() != nil {
 		return
 	}
-	if errors.Is(ended, edit.ErrRefused) { // the store may be that of another deployment
+	if errors.Is(ended, configchange.ErrRefused) { // the store may be that of another deployment
 		return
 	}
 	local := m.bridge.Status().Local

@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/wait"
@@ -104,5 +104,5 @@ func (r *readiness) correct(s *monitor.Status) {
 func standsBy(s *monitor.Status) bool {
 	sawLeader := s.Holder != "" // its own session clears that
 	waits := s.State == monitor.OnStandby || s.State == monitor.Waiting && sawLeader
-	return waits && s.Local.SeesPostgres && slices.Contains([]guard.Side{"", guard.Other, guard.Bridge, guard.Broker, guard.Store}, s.Progress.Side)
+	return waits && s.Local.SeesPostgres && slices.Contains([]flow.Side{"", flow.Other, flow.Bridge, flow.Broker, flow.Store}, s.Progress.Side)
 }

@@ -26,10 +26,10 @@ import (
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/route/debezium"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/state/sidecar"
+	"github.com/walferry/walferry/internal/state/filestate"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -44,14 +44,14 @@ type DB struct {
 	Store   state.Store   // nil without checkpoints
 	Letters state.Letters // nil without a place for dead letters
 	// Sidecar has the checkpoint of a slot that is published to a file without a Store. Otherwise it is "".
-	Sidecar sidecar.File
+	Sidecar filestate.File
 
 	// NewSource returns the source for the tables that a DB has now. Call Source.
 	NewSource func(DB) source.Source
 	// Owners has one source of each kind. Any of them may have written the stored values, because a database can change its source.
 	Owners []source.Owner
 	// ReadDeployment returns the facts about the deployment that has the name or the slot of a DB. Call Compare.
-	ReadDeployment func(context.Context, DB, *pgx.Conn) (edit.Deployment, error)
+	ReadDeployment func(context.Context, DB, *pgx.Conn) (configchange.Deployment, error)
 	// Process has opened the DB. Call Reopen or OpenEntry.
 	Process Opener
 	// Classify returns the class of an error of a sink or a store, and a hint for the operator. ok is false for other errors.
@@ -554,12 +554,12 @@ func (e *sidecarGap) Class() (sink.Class, string) { return source.Gap, e.advice 
 
 // SidecarStore returns a store that writes its checkpoints to db.Sidecar. It begins with c, which
 // may be nil.
-func (db DB) SidecarStore(c *checkpoint.Checkpoint) *sidecar.Store {
+func (db DB) SidecarStore(c *checkpoint.Checkpoint) *filestate.Store {
 	var value []byte
 	if c != nil {
 		value, _ = json.Marshal(c) // it was parsed from JSON
 	}
-	return sidecar.NewStore(db.Sidecar, db.CheckpointKey(), value, func(err error) {
+	return filestate.NewStore(db.Sidecar, db.CheckpointKey(), value, func(err error) {
 		db.Log.Warn().Err(err).Str("hint", "let walferry write to that directory, or set `state: {store: postgres}`").
 			Msg("no checkpoint can be kept beside sink.file, so a slot that is advanced or created again would go unnoticed")
 	})

@@ -6,12 +6,12 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 )
 
-// FileOf returns the configuration's side of edit.Compare.
-func FileOf(db DB) edit.File {
+// FileOf returns the configuration's side of configchange.Compare.
+func FileOf(db DB) configchange.File {
 	entry := db.Database
 	entry.Outbox = db.ConfiguredOutbox()
 	entry.OwnSections = config.OwnSections{}
@@ -25,9 +25,9 @@ func FileOf(db DB) edit.File {
 			deletes = append(deletes, t.Table)
 		}
 	}
-	return edit.File{
+	return configchange.File{
 		Name: entry.Name, Slot: entry.Slot, Publication: entry.Publication, Polls: entry.Polls(), Sources: db.Sources(), Deletes: deletes,
-		HasStore: db.Store != nil, Letters: LettersPlace(db), Record: edit.NewRecord(alone), AdoptSlot: db.AdoptSlot, AcceptGap: db.AcceptGap,
+		HasStore: db.Store != nil, Letters: LettersPlace(db), Record: configchange.NewRecord(alone), AdoptSlot: db.AdoptSlot, AcceptGap: db.AcceptGap,
 	}
 }
 
@@ -40,16 +40,16 @@ func LettersPlace(db DB) string {
 }
 
 // CompareOn returns how the configuration differs from the deployment that exists. It changes nothing.
-func CompareOn(ctx context.Context, db DB, conn *pgx.Conn) (edit.Differences, error) {
+func CompareOn(ctx context.Context, db DB, conn *pgx.Conn) (configchange.Differences, error) {
 	found, err := db.ReadDeployment(ctx, db, conn)
 	if err != nil {
 		return nil, err
 	}
-	return edit.Compare(FileOf(db), found), nil
+	return configchange.Compare(FileOf(db), found), nil
 }
 
 // Compare is CompareOn with a connection of its own.
-func Compare(ctx context.Context, db DB) (differences edit.Differences, err error) {
+func Compare(ctx context.Context, db DB) (differences configchange.Differences, err error) {
 	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
 		differences, err = CompareOn(ctx, db, conn)
 		return err
@@ -58,7 +58,7 @@ func Compare(ctx context.Context, db DB) (differences edit.Differences, err erro
 }
 
 // PeekDifferences is Compare for a command that changes nothing, and reports errors itself. It finds none if a server cannot tell soon.
-func PeekDifferences(ctx context.Context, db DB) edit.Differences {
+func PeekDifferences(ctx context.Context, db DB) configchange.Differences {
 	ctx, cancel := withOwnerTimeout(ctx)
 	defer cancel()
 	differences, _ := Compare(ctx, db)

@@ -7,15 +7,15 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/checkpoint"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
 // DeploymentOf returns the facts that decide which commands can be advised.
-func DeploymentOf(db DB) guard.Deployment {
-	return guard.Deployment{Database: db.Database.Name, Slot: db.Database.Slot, NoStore: db.Store == nil, HasSidecar: db.Sidecar != ""}
+func DeploymentOf(db DB) flow.Deployment {
+	return flow.Deployment{Database: db.Database.Name, Slot: db.Database.Slot, NoStore: db.Store == nil, HasSidecar: db.Sidecar != ""}
 }
 
 // Inspect is source.Source.Inspect on a connection of its own. It fails for a configuration that is refused, which only looks like damage.
@@ -51,7 +51,7 @@ func NoteMigration(ctx context.Context, db DB, conn *pgx.Conn, d *source.Damage)
 	if !errors.Is(d.Cause, replication.ErrNoTable) {
 		return d
 	}
-	d.NeedsMigration = d.Kind == guard.Gone
+	d.NeedsMigration = d.Kind == flow.Gone
 	if external := db.CheckMigrated(ctx, conn); errors.Is(external, replication.ErrNoTable) {
 		d.Cause = external
 		d.NeedsMigration = true

@@ -12,7 +12,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -47,7 +47,7 @@ const (
 
 // FileCheck is what CheckFile has found out.
 type FileCheck struct {
-	Differences edit.Differences
+	Differences configchange.Differences
 	// Uncompared is the error of the comparison, or nil.
 	Uncompared error
 	// Elsewhere says that the file is known to have another destination than the last leader. The broker from which the file reads the
@@ -129,7 +129,7 @@ func compareFile(ctx context.Context, db DB, conn *pgx.Conn) FileCheck {
 		return FileCheck{Uncompared: err}
 	}
 	file := FileOf(db)
-	check := FileCheck{Differences: edit.Compare(file, found)}
+	check := FileCheck{Differences: configchange.Compare(file, found)}
 	if was := found.Recorded; was != nil {
 		_, inPostgres := db.Store.(state.Tables)
 		hasCheckpoint := found.InStore || file.Polls // a poller's record is always from the file's store
@@ -137,13 +137,13 @@ func compareFile(ctx context.Context, db DB, conn *pgx.Conn) FileCheck {
 			file.Record.Address = was.Address
 		}
 		// The other facts are left out, because they may cause warnings for the leader's own file.
-		edits := edit.Compare(file, edit.Deployment{InStore: true, Recorded: was})
-		isEdited := slices.ContainsFunc(edits, func(d edit.Difference) bool { return d.Effect != edit.Harmless })
+		edits := configchange.Compare(file, configchange.Deployment{InStore: true, Recorded: was})
+		isEdited := slices.ContainsFunc(edits, func(d configchange.Difference) bool { return d.Effect != configchange.Harmless })
 		check.Elsewhere = was.Kind != file.Record.Kind || was.Address != file.Record.Address
 		check.LikeLeader = !check.Elsewhere && !isEdited
 	}
 	if check.Elsewhere {
-		check.Undeliverable = edit.RefuseDelivery(file, found)
+		check.Undeliverable = configchange.RefuseDelivery(file, found)
 	}
 	return check
 }

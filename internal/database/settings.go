@@ -27,10 +27,10 @@ import (
 	"github.com/walferry/walferry/internal/route/format"
 	"github.com/walferry/walferry/internal/route/schema"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/state/sidecar"
+	"github.com/walferry/walferry/internal/state/filestate"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink/kafka"
@@ -61,7 +61,7 @@ type Settings struct {
 	// IgnoresPause lets the bridge that a repair runs publish during a pause, as the rest of the repair does.
 	IgnoresPause bool
 	// CommandStore is set by DB.WithSidecarStore, so that the bridge that a repair runs has the same store.
-	CommandStore *sidecar.Store
+	CommandStore *filestate.Store
 	// Offline is set by `walferry route`, which has no servers. A format that would ask one uses placeholders, and says so with a warning in Log.
 	Offline bool
 	// Admin, if not nil, is an administrator's connection config. `walferry init` and `walferry drop` use it for statements that need ownership.
@@ -298,8 +298,8 @@ func formerTables(ctx context.Context, db DB, conn *pgx.Conn, systemID string) (
 	if err != nil {
 		return nil, err
 	}
-	renames := edit.Deployment{Tables: history.Tables{Renamed: tables.Renamed}}
-	return tables.Former, edit.Compare(FileOf(db), renames).Err(false)
+	renames := configchange.Deployment{Tables: history.Tables{Renamed: tables.Renamed}}
+	return tables.Former, configchange.Compare(FileOf(db), renames).Err(false)
 }
 
 // matchRow is what the catalog says about a table that a pattern has found.

@@ -16,7 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/route"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/table"
 )
 
@@ -24,7 +24,7 @@ import (
 // rows.
 type topicLoss struct {
 	topics  map[string]bool
-	routing edit.Routing
+	routing configchange.Routing
 	// tables has the tables whose names are known, by schema.table. Any row of another table is in doubt.
 	tables map[string]*lossTable
 	// parts has the parts in which no UPDATE was counted, by OID. Any row of another part may have changed.
@@ -54,7 +54,7 @@ func explainLoss(db database.DB, streak *Streak, lost []broker.Identity) (_ *top
 			return nil, "any row may have been a dead letter in " + Title(t)
 		}
 	}
-	recorded := edit.RecordIn(streak.values, streak.key, streak.SystemID)
+	recorded := configchange.RecordIn(streak.values, streak.key, streak.SystemID)
 	if !routingHolds(db, streak.values, recorded) {
 		return nil, "the last leader has not recorded that it chooses topics as this file does"
 	}

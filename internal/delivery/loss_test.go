@@ -6,7 +6,7 @@ import (
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 )
@@ -24,7 +24,7 @@ func TestWhichRowsADeletedTopicCastsDoubtOn(t *testing.T) {
 		xid        uint64
 		class      byte
 		period     audit.PeriodState
-		recorded   edit.Routing
+		recorded   configchange.Routing
 		noted      string
 		settled    *Settlement
 		updated    bool
@@ -37,16 +37,16 @@ func TestWhichRowsADeletedTopicCastsDoubtOn(t *testing.T) {
 		"verified, of the deleted topic":      {kind: "legacy", period: audit.Verified, stays: true},
 		"without a legal topic":               {kind: `\x61`, stays: true},
 		"marked by another relay":             {class: table.ClassEarlier, stays: true},
-		"from before an edit":                 {recorded: edit.Routing{Since: 401}, stays: true},
-		"first after an edit":                 {recorded: edit.Routing{Since: 400}},
-		"renumbered after an edit":            {recorded: edit.Routing{Since: 300}, updated: true, period: audit.Verified, stays: true},
-		"wrapped after an edit":               {recorded: edit.Routing{Since: 401}, xid: xidsPerEpoch + 400, stays: true},
+		"from before an edit":                 {recorded: configchange.Routing{Since: 401}, stays: true},
+		"first after an edit":                 {recorded: configchange.Routing{Since: 400}},
+		"renumbered after an edit":            {recorded: configchange.Routing{Since: 300}, updated: true, period: audit.Verified, stays: true},
+		"wrapped after an edit":               {recorded: configchange.Routing{Since: 401}, xid: xidsPerEpoch + 400, stays: true},
 		"wrapped without an edit":             {xid: xidsPerEpoch + 400},
 		"updated":                             {updated: true, stays: true},
 		"changed":                             {updated: true, period: audit.Changed, stays: true},
 		"verified in spite of updates":        {updated: true, period: audit.Verified},
 		"verified after a repair":             {updated: true, period: audit.Verified, settled: &Settlement{Checked: 450, Owed: map[string]ranges{outbox: nil}}, stays: true},
-		"the statistics were reset":           {recorded: edit.Routing{Counting: 1}, stays: true},
+		"the statistics were reset":           {recorded: configchange.Routing{Counting: 1}, stays: true},
 		"its column was altered":              {altered: 420, stays: true},
 		"a topic that nothing explains":       {lost: "other.order", stays: true},
 		"the topic of a dropped table":        {lost: "dropped.order", updated: true, wholeTable: true},
@@ -54,8 +54,8 @@ func TestWhichRowsADeletedTopicCastsDoubtOn(t *testing.T) {
 		"another topic of a former name":      {lost: "former.legacy"},
 		"a name that a dropped table had too": {lost: "staged.order", stays: true},
 		"a command with another routing":      {noted: "other", stays: true},
-		"a leader with another routing":       {recorded: edit.Routing{Hash: "other"}, noted: "other", stays: true},
-		"an earlier release has led":          {recorded: edit.Routing{Lineage: "dropped"}, stays: true},
+		"a leader with another routing":       {recorded: configchange.Routing{Hash: "other"}, noted: "other", stays: true},
+		"an earlier release has led":          {recorded: configchange.Routing{Lineage: "dropped"}, stays: true},
 		"owed beside an open transaction": {
 			settled: &Settlement{Checked: 300, Lost: []broker.Identity{orders}, Owed: map[string]ranges{outbox: {400, 401}}},
 			period:  audit.Verified, stays: true,
@@ -69,7 +69,7 @@ func TestWhichRowsADeletedTopicCastsDoubtOn(t *testing.T) {
 		d.put(state.Values{
 			noteKey:                      noted,
 			state.SourcesKey.Of(key):     []byte(namesOfTables),
-			state.DestinationKey.Of(key): edit.Record{Version: 1, Routing: c.recorded}.Encode("7"),
+			state.DestinationKey.Of(key): configchange.Record{Version: 1, Routing: c.recorded}.Encode("7"),
 		})
 		b := &Evidence{streak: d.streak(), lost: []broker.Identity{lost}}
 		if c.settled != nil {

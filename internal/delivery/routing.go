@@ -11,7 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -43,7 +43,7 @@ func routingHash(db database.DB) string {
 }
 
 // routingHolds reports whether a record, which may be nil, has the routing of db, and no earlier release has led since.
-func routingHolds(db database.DB, values state.Values, recorded *edit.Record) bool {
+func routingHolds(db database.DB, values state.Values, recorded *configchange.Record) bool {
 	if recorded == nil || recorded.Routing.Hash == "" {
 		return false
 	}
@@ -59,20 +59,20 @@ func lineageIn(db database.DB, values state.Values) string {
 
 // FollowRouting returns what a leader must record before its first event, and the notes to write after that. values
 // must have the leader's streak.
-func FollowRouting(ctx context.Context, db database.DB, values state.Values, recorded *edit.Record) (edit.Routing, RenewedNotes, error) {
+func FollowRouting(ctx context.Context, db database.DB, values state.Values, recorded *configchange.Record) (configchange.Routing, RenewedNotes, error) {
 	if routingHolds(db, values, recorded) {
 		return recorded.Routing, RenewedNotes{}, nil
 	}
-	routing := edit.Routing{Hash: routingHash(db), Lineage: lineageIn(db, values)}
+	routing := configchange.Routing{Hash: routingHash(db), Lineage: lineageIn(db, values)}
 	if routing.Hash == "" {
-		return edit.Routing{}, RenewedNotes{}, nil
+		return configchange.Routing{}, RenewedNotes{}, nil
 	}
 	err := db.PG.With(ctx, func(conn *pgx.Conn) error {
 		const sql = `/* walferry:routing */ select ` + nextSQL + ` as since, ` + countingSQL + ` as counting`
 		return conn.QueryRow(ctx, sql).Scan(&routing.Since, &routing.Counting)
 	})
 	if err != nil {
-		return edit.Routing{}, RenewedNotes{}, fmt.Errorf("note from which transaction on the topics are chosen as configured: %w", err)
+		return configchange.Routing{}, RenewedNotes{}, fmt.Errorf("note from which transaction on the topics are chosen as configured: %w", err)
 	}
 	notes := renewNotes(db.CheckpointKey(), values, routing.Hash)
 	hasLed := len(maps.Collect(state.Ends.In(values, db.CheckpointKey()))) > 0
@@ -84,7 +84,7 @@ func FollowRouting(ctx context.Context, db database.DB, values state.Values, rec
 }
 
 // RenewedNotes gives the notes of topics the hash of a new routing, because their writers have published only rows from
-// before edit.Routing.Since. A writer with another routing then has to leave a new note.
+// before configchange.Routing.Since. A writer with another routing then has to leave a new note.
 type RenewedNotes struct{ added, removed state.Values }
 
 func renewNotes(key string, values state.Values, routing string) RenewedNotes {

@@ -20,7 +20,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
@@ -129,7 +129,7 @@ const maxText = 2000
 
 // bounded returns r as it is stored.
 func (r Record) bounded() Record {
-	s, p := &r.Status, &guard.Judgement{}
+	s, p := &r.Status, &flow.Judgement{}
 	if s.Progress != nil {
 		*p, s.Progress = *s.Progress, p
 	}
@@ -139,7 +139,7 @@ func (r Record) bounded() Record {
 		}
 	}
 	if p.Next != nil && len(p.Next.Action) > maxText {
-		p.Next = &guard.Step{Action: p.Cure, SQL: p.Next.SQL, Command: p.Next.Command}
+		p.Next = &flow.Step{Action: p.Cure, SQL: p.Next.SQL, Command: p.Next.Command}
 	}
 	s.Audit = nil // the store has it already
 	return r
@@ -151,7 +151,7 @@ const lasting = 5
 // advance adds the age of the record to the waits that it reports.
 func (r *Record) advance(now time.Time) {
 	s, age := &r.Status, max(0, now.Sub(r.Written).Seconds())
-	if s.Behind >= lasting || s.Behind > 0 && !s.Progress.Is(guard.Flowing) {
+	if s.Behind >= lasting || s.Behind > 0 && !s.Progress.Is(flow.Flowing) {
 		s.Behind += age
 	}
 	if p := s.Progress; p != nil && p.Cause != "" && p.Seconds > 0 && age > r.Every {
@@ -184,11 +184,11 @@ func (i Instance) rank(hold *source.Hold) int {
 		return 0
 	case i.Status.State.Halted():
 		return 5
-	case p.Is(guard.Stalled) && p.Side != guard.Other && p.Side != guard.Bridge:
+	case p.Is(flow.Stalled) && p.Side != flow.Other && p.Side != flow.Bridge:
 		return 4
-	case p.Alarming() && p.Side == guard.Bridge && !held && (hold != nil || i.Self):
+	case p.Alarming() && p.Side == flow.Bridge && !held && (hold != nil || i.Self):
 		return 3
-	case p.Is(guard.Stalled) && (held || i.Self):
+	case p.Is(flow.Stalled) && (held || i.Self):
 		return 2
 	case i.Self:
 		return 1
@@ -198,13 +198,13 @@ func (i Instance) rank(hold *source.Hold) int {
 
 // gist changes when others must learn of it at once.
 func (r Record) gist() string {
-	s, p := r.Status, cmp.Or(r.Status.Progress, &guard.Judgement{})
+	s, p := r.Status, cmp.Or(r.Status.Progress, &flow.Judgement{})
 	return fmt.Sprintln(s.State, s.Ready, s.Hint, s.Lost, s.Behind >= lasting, p.Verdict, p.Side, r.Turn, r.Reload)
 }
 
 // figures changes when the bridge works. It has nothing that time changes, or the WAL of a record.
 func (r Record) figures() string {
-	s, p := r.Status, cmp.Or(r.Status.Progress, &guard.Judgement{})
+	s, p := r.Status, cmp.Or(r.Status.Progress, &flow.Judgement{})
 	return fmt.Sprintln(s.Events, s.IgnoredEvents, s.DeadLetters, s.Inflight, r.Rate, p.Cause, s.Ignored.All(), s.Pruned.Failed(), s.Pruned.Remaining(),
 		s.Synchronous, s.CatchUp.String(), cmp.Or(s.Retention, &monitor.RetentionStatus{}).Problem)
 }

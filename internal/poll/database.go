@@ -23,7 +23,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/publish/downstream"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
@@ -38,10 +38,10 @@ type Database struct {
 	// Store keeps a copy of the progress outside the database, by which a
 	// restore is noticed. It may be nil.
 	Store     state.Store
-	Key       string           // the keys of the values in Store begin with it
-	SaveEvery time.Duration    // checkpoint.interval
-	Letters   string           // where dead letters are kept; "" if nowhere
-	File      func() edit.File // returns the configuration's side of edit.Compare
+	Key       string                   // the keys of the values in Store begin with it
+	SaveEvery time.Duration            // checkpoint.interval
+	Letters   string                   // where dead letters are kept; "" if nowhere
+	File      func() configchange.File // returns the configuration's side of configchange.Compare
 
 	timeline pg.Timeline // of the server; zero until readTimeline has found one
 }
@@ -385,7 +385,7 @@ func (d *Database) restoreGap(r *Record, values state.Values) *GapError {
 // A repair needs a Store.
 func (d *Database) adviceForMoved() string {
 	if d.Store == nil {
-		return edit.AcceptGap + ", which keeps what is delivered, and has the rest published."
+		return configchange.AcceptGap + ", which keeps what is delivered, and has the rest published."
 	}
 	return "`walferry repair` keeps what is delivered, and has the rest published or leaves it out."
 }
@@ -404,8 +404,8 @@ func (d *Database) editGaps(ctx context.Context, conn *pgx.Conn, r *Record, valu
 	if found.Polling.Tables, err = d.polledTables(ctx, conn, r.Places); err != nil {
 		return nil, err
 	}
-	differences := edit.Compare(d.File(), found)
-	for _, refusal := range differences.With(edit.Refused) {
+	differences := configchange.Compare(d.File(), found)
+	for _, refusal := range differences.With(configchange.Refused) {
 		gaps = append(gaps, &GapError{Reason: refusal.Reason, Hint: refusal.Next, Configured: true, doubts: refusal.Doubts, foreign: refusal.Foreign})
 	}
 	return gaps, differences.Err(true)
@@ -417,7 +417,7 @@ func (d *Database) checkLetters(r *Record, values state.Values) error {
 	if gap := d.storeGap(r, values); gap != nil {
 		return gap
 	}
-	return edit.Compare(d.File(), edit.Deployment{Polling: edit.Polling{Letters: r.usedLetters()}}).Err(false)
+	return configchange.Compare(d.File(), configchange.Deployment{Polling: configchange.Polling{Letters: r.usedLetters()}}).Err(false)
 }
 
 // follow moves the Place of each renamed table to its present name. Call
@@ -579,16 +579,16 @@ func (d *Database) Preview(ctx context.Context, conn *pgx.Conn) (pending source.
 	return pending, recorded, nil
 }
 
-// What follows collects the facts for edit.Compare, and turns its refusals into
+// What follows collects the facts for configchange.Compare, and turns its refusals into
 // gaps.
 
-// Deployment returns the facts for edit.Compare that do not depend on the rows.
+// Deployment returns the facts for configchange.Compare that do not depend on the rows.
 // It needs no Record, and no right on the tables. values are those of the
 // Store.
-func (d *Database) Deployment(ctx context.Context, conn *pgx.Conn, values state.Values, systemID string) (edit.Deployment, error) {
+func (d *Database) Deployment(ctx context.Context, conn *pgx.Conn, values state.Values, systemID string) (configchange.Deployment, error) {
 	r, err := d.Entry.Find(ctx, conn)
 	if err != nil {
-		return edit.Deployment{}, err
+		return configchange.Deployment{}, err
 	}
 	if r == nil || r.Switched != "" {
 		found := d.deployment(&Record{}, nil, values, systemID)
@@ -597,18 +597,18 @@ func (d *Database) Deployment(ctx context.Context, conn *pgx.Conn, values state.
 	}
 	for i := range d.Tables {
 		if _, err := d.Tables[i].Describe(ctx, conn); err != nil {
-			return edit.Deployment{}, err
+			return configchange.Deployment{}, err
 		}
 	}
 	left, err := d.leftTables(ctx, conn, r.Places)
 	return d.deployment(r, left, values, systemID), err
 }
 
-func (d *Database) deployment(r *Record, left []leftTable, values state.Values, systemID string) edit.Deployment {
-	found := edit.Deployment{
+func (d *Database) deployment(r *Record, left []leftTable, values state.Values, systemID string) configchange.Deployment {
+	found := configchange.Deployment{
 		InStore:  d.progressCopy(values).Record != "",
-		Recorded: edit.RecordIn(values, d.Key, systemID),
-		Polling:  edit.Polling{Exists: true, Letters: r.usedLetters()},
+		Recorded: configchange.RecordIn(values, d.Key, systemID),
+		Polling:  configchange.Polling{Exists: true, Letters: r.usedLetters()},
 	}
 	keepsATable := d.keepsAny(r.Places)
 	for _, l := range left {
@@ -681,7 +681,7 @@ func (d *Database) leftTables(ctx context.Context, conn *pgx.Conn, places Places
 	return left, nil
 }
 
-func (d *Database) polledTables(ctx context.Context, conn *pgx.Conn, places Places) (all []edit.PolledTable, _ error) {
+func (d *Database) polledTables(ctx context.Context, conn *pgx.Conn, places Places) (all []configchange.PolledTable, _ error) {
 	for i := range d.Tables {
 		t := &d.Tables[i]
 		found, err := t.At(places[t.Name()]).changedRows(ctx, conn)
@@ -708,7 +708,7 @@ func (d *Database) CheckShared(ctx context.Context, conn *pgx.Conn) error {
 	if err != nil {
 		return err
 	}
-	return edit.Compare(d.File(), edit.Deployment{Polling: edit.Polling{Tables: tables}}).Err(false)
+	return configchange.Compare(d.File(), configchange.Deployment{Polling: configchange.Polling{Tables: tables}}).Err(false)
 }
 
 // Advise returns warnings about a table that can be polled. Call Inspect first.

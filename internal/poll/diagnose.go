@@ -6,15 +6,15 @@ import (
 	"slices"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/diagnosis"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/doctorchecks"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
 )
 
 // Diagnose adds the findings of `walferry doctor` about the server, the tables and the progress to d.
-func Diagnose(ctx context.Context, d *diagnosis.Database) {
+func Diagnose(ctx context.Context, d *doctorchecks.Database) {
 	server, err := ReadServer(ctx, d.Conn)
 	if err != nil {
 		d.Fail("server", "walferry cannot poll it", err, "use the address of the primary")
@@ -64,7 +64,7 @@ func besideRows(s config.State) bool {
 }
 
 // diagnoseProgress checks the progress, and what is not delivered. fit says that all tables can be polled.
-func diagnoseProgress(ctx context.Context, d *diagnosis.Database, db *Database, fit bool) (err error) {
+func diagnoseProgress(ctx context.Context, d *doctorchecks.Database, db *Database, fit bool) (err error) {
 	var values state.Values
 	if d.Readable {
 		if values, err = db.Values(ctx); err != nil {
@@ -100,7 +100,7 @@ func diagnoseProgress(ctx context.Context, d *diagnosis.Database, db *Database, 
 	}
 	p := d.Assess(ctx).Progress
 	nobodyPolls := d.Running() == nil && !r.Held
-	blamesNoServer := p.Side == "" || p.Side == guard.Bridge
+	blamesNoServer := p.Side == "" || p.Side == flow.Bridge
 	saidAbove := nobodyPolls && blamesNoServer
 	if !saidAbove {
 		d.ReportProgress(p)

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/delivery/cascades"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
@@ -270,7 +270,7 @@ func (k *keeper) markFailed(ctx context.Context, table int, cause error) error {
 func (k *keeper) giveUp(ctx context.Context, t *Table, cause error) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), finishTimeout)
 	defer cancel()
-	reason, refusal := marker{t}.describeFailure(cause), deletion.Refusal(cause)
+	reason, refusal := marker{t}.describeFailure(cause), cascades.Refusal(cause)
 	if conn, err := k.db.Connect(ctx); err == nil {
 		defer pg.Disconnect(ctx, conn)
 		present := *t

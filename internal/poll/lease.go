@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/sink"
@@ -239,7 +239,7 @@ type GapError struct {
 
 	doubts   bool // once it is accepted, no row is known to be delivered
 	restored bool // the database may have lost commits
-	foreign  bool // as edit.Difference.Foreign
+	foreign  bool // as configchange.Difference.Foreign
 
 	oldPrimary bool // the server is on an earlier timeline than the progress copy
 	promoted   bool // the only gap is that a promotion has set the progress back
@@ -247,8 +247,8 @@ type GapError struct {
 
 func (e *GapError) Error() string { return e.Reason }
 
-// Is reports whether the gap is an edit.ErrRefused.
-func (e *GapError) Is(target error) bool { return e.foreign && target == edit.ErrRefused }
+// Is reports whether the gap is an configchange.ErrRefused.
+func (e *GapError) Is(target error) bool { return e.foreign && target == configchange.ErrRefused }
 
 // Doubts reports whether no row is known to be delivered once the gap is accepted.
 func (e *GapError) Doubts() bool { return e.doubts }
@@ -444,7 +444,7 @@ func (l *Lease) saveCopy(ctx context.Context) error {
 func (l *Lease) moveDestination(ctx context.Context, values state.Values) error {
 	d := l.db
 	record := d.File().Record
-	if was := edit.RecordIn(values, d.Key, d.systemID()); was == nil || was.Kind == record.Kind {
+	if was := configchange.RecordIn(values, d.Key, d.systemID()); was == nil || was.Kind == record.Kind {
 		return nil
 	}
 	return state.Put(ctx, d.Store, state.DestinationKey.Of(d.Key), record.Encode(d.systemID()))

@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/delivery/cascades"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
@@ -101,7 +101,7 @@ func (m marker) markSQL(conn *pgx.Conn, rows []rowID, then string) string {
 	end`)
 	mark := searchpath.WithRole(conn, "do "+literal(body))
 	if t.deletes() {
-		removal := deletion.Removal{Statement: deletion.Delete, Name: t.SQLName(), OID: t.OID}
+		removal := cascades.Removal{Statement: cascades.Delete, Name: t.SQLName(), OID: t.OID}
 		mark = removal.BeforeSQL() + mark + t.guard.AfterSQL(removal, "current_setting('walferry.marked_rows')")
 	}
 	xmins, places, files := arrays(rows)
@@ -130,7 +130,7 @@ func (m marker) describeFailure(cause error) string {
 	switch {
 	case !ok:
 		return text + " cannot be marked: " + cause.Error()
-	case deletion.Refusal(e) != nil:
+	case cascades.Refusal(e) != nil:
 		return text + " stay, because " + e.Message
 	case e.Code == noEffectState:
 		return text + " are still pending after they were marked"

@@ -15,7 +15,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/table"
 )
 
@@ -135,9 +135,9 @@ func (r Rows) formerly() Rows {
 }
 
 // changedRows compares what the last and the present configuration say about the rows of a table. It stops at the worst difference.
-func (r Rows) changedRows(ctx context.Context, conn *pgx.Conn) (edit.PolledTable, error) {
+func (r Rows) changedRows(ctx context.Context, conn *pgx.Conn) (configchange.PolledTable, error) {
 	t, p := r.table, r.place
-	found := edit.PolledTable{Name: t.SQLName()}
+	found := configchange.PolledTable{Name: t.SQLName()}
 	if p.Way == nil || reflect.DeepEqual(p.Way, t.way()) {
 		return found, nil
 	}
@@ -167,7 +167,7 @@ func (r Rows) changedRows(ctx context.Context, conn *pgx.Conn) (edit.PolledTable
 }
 
 // leftWithRows returns the tables that may have pending rows, among those that have left the configuration.
-func leftWithRows(ctx context.Context, conn *pgx.Conn, left []leftTable) (withRows []edit.LeftTable, _ error) {
+func leftWithRows(ctx context.Context, conn *pgx.Conn, left []leftTable) (withRows []configchange.LeftTable, _ error) {
 	for _, l := range left {
 		if _, err := l.table.Describe(ctx, conn); err != nil {
 			return nil, err
@@ -177,7 +177,7 @@ func leftWithRows(ctx context.Context, conn *pgx.Conn, left []leftTable) (withRo
 			return nil, err
 		}
 		if has || !readable {
-			withRows = append(withRows, edit.LeftTable{Name: l.table.SQLName(), Certain: has})
+			withRows = append(withRows, configchange.LeftTable{Name: l.table.SQLName(), Certain: has})
 		}
 	}
 	return withRows, nil

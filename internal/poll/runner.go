@@ -13,7 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -133,13 +133,13 @@ func (r *Runner) takeLease(ctx context.Context, db *Database) (*pgx.Conn, *Lease
 }
 
 // Own implements downstream.Runner.
-func (*Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
+func (*Runner) Own(o flow.Own, status *monitor.Record) flow.Own {
 	o.Session, o.Standby = status.State == monitor.Streaming || status.State == monitor.Draining, status.State == monitor.OnStandby
 	switch {
 	case status.WaitsFor != "":
-		o.Waits, o.Why = guard.Postgres, status.Waits
+		o.Waits, o.Why = flow.Postgres, status.Waits
 	case status.Inflight > 0:
-		o.Waits = guard.Broker
+		o.Waits = flow.Broker
 	}
 	return o
 }
@@ -224,5 +224,5 @@ func (e *otherLeaderError) Error() string {
 
 // Class implements source.Classified.
 func (e *otherLeaderError) Class() (sink.Class, string) {
-	return sink.Retry, "after a failover, wait until that instance has noticed it. " + guard.IfCopy(e.instance)
+	return sink.Retry, "after a failover, wait until that instance has noticed it. " + flow.IfCopy(e.instance)
 }

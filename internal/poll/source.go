@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -99,18 +99,18 @@ func (Source) RowUse(t *config.Outbox) (order string, progress config.ProgressOp
 }
 
 // Target implements source.Source.
-func (s Source) Target() guard.Target {
-	return guard.Target{
-		Deployment: database.DeploymentOf(s.of), Connect: s.db.Connect, Patience: guard.Patience(max(s.db.Interval, s.db.Lease) + s.db.SaveEvery),
-		Rows: func(ctx context.Context, conn *pgx.Conn) (*guard.Rows, error) {
+func (s Source) Target() flow.Target {
+	return flow.Target{
+		Deployment: database.DeploymentOf(s.of), Connect: s.db.Connect, Patience: flow.Patience(max(s.db.Interval, s.db.Lease) + s.db.SaveEvery),
+		Rows: func(ctx context.Context, conn *pgx.Conn) (*flow.Rows, error) {
 			r, waits, err := s.db.Backlog(ctx, conn)
 			if !r.Held {
 				r.Holder = ""
 			}
 			if errors.Is(err, ErrLocked) {
-				return &guard.Rows{Wait: true, Writes: r.Writes, Holder: r.Holder, Locked: err.Error()}, nil
+				return &flow.Rows{Wait: true, Writes: r.Writes, Holder: r.Holder, Locked: err.Error()}, nil
 			}
-			return &guard.Rows{Wait: waits, Writes: r.Writes, Holder: r.Holder}, err
+			return &flow.Rows{Wait: waits, Writes: r.Writes, Holder: r.Holder}, err
 		},
 	}
 }
@@ -131,10 +131,10 @@ func (s Source) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, er
 	if !repairable {
 		return nil, cause
 	}
-	d := &source.Damage{Cause: cause, Kind: guard.Gone, Unbounded: true}
+	d := &source.Damage{Cause: cause, Kind: flow.Gone, Unbounded: true}
 	if errors.Is(cause, ErrNotSetUp) {
 		if state.ProgressCopyKey.In(values, s.of.CheckpointKey()) == nil {
-			d.Kind = guard.NeverSetUp
+			d.Kind = flow.NeverSetUp
 		}
 		return d, nil
 	}
@@ -145,9 +145,9 @@ func (s Source) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, er
 	d.Unbounded = replaced
 	switch {
 	case isGap:
-		d.Kind = guard.Gap
+		d.Kind = flow.Gap
 	case !replaced:
-		d.Kind = guard.Incomplete
+		d.Kind = flow.Incomplete
 	}
 	return database.NoteMigration(ctx, s.of, conn, d), nil
 }
@@ -304,8 +304,8 @@ func (s Source) count(ctx context.Context, conn *pgx.Conn, r *Record) (*source.P
 }
 
 // observe waits for the instance that holds the lease in first to store progress.
-func (s Source) observe(ctx context.Context, conn *pgx.Conn, first *Record, look *guard.Look) {
-	for began := time.Now(); time.Since(began) < guard.LookFor; wait.For(ctx, 100*time.Millisecond) {
+func (s Source) observe(ctx context.Context, conn *pgx.Conn, first *Record, look *flow.Look) {
+	for began := time.Now(); time.Since(began) < flow.LookFor; wait.For(ctx, 100*time.Millisecond) {
 		now, err := s.db.Entry.Read(ctx, conn)
 		if err != nil {
 			look.Problem = err.Error()
@@ -316,8 +316,8 @@ func (s Source) observe(ctx context.Context, conn *pgx.Conn, first *Record, look
 			return
 		}
 	}
-	if usual := s.db.Interval + min(s.db.SaveEvery, s.db.Lease); usual <= guard.LookFor/2 {
-		look.Still = guard.LookFor
+	if usual := s.db.Interval + min(s.db.SaveEvery, s.db.Lease); usual <= flow.LookFor/2 {
+		look.Still = flow.LookFor
 	}
 }
 

@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/delivery/cascades"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -38,7 +38,7 @@ type Table struct {
 	External bool // see config.Outbox
 	Catalog       // Database.Inspect fills it in
 
-	guard  deletion.Guard
+	guard  cascades.Guard
 	future bool // a row has a transaction ID that this cluster has not reached
 }
 

@@ -1,11 +1,11 @@
 package source
 
-import "github.com/walferry/walferry/internal/health/guard"
+import "github.com/walferry/walferry/internal/health/flow"
 
 // Damage says what keeps a bridge from starting, if `walferry init` or `walferry repair` can correct that.
 type Damage struct {
 	Cause error
-	Kind  guard.Damage
+	Kind  flow.Damage
 	// NeedsMigration says that an outbox table is missing, and that the application may have to create it.
 	NeedsMigration bool
 	// Unbounded says that the checkpoint or the progress does not limit which rows may be missing, so that each row is a candidate.
@@ -22,8 +22,8 @@ type Damage struct {
 }
 
 // Halt returns the facts for a verdict. d may be nil. hint is the advice of the error that has the reason.
-func (d *Damage) Halt(reason, hint string) *guard.Halt {
-	h := &guard.Halt{Reason: reason, Hint: hint}
+func (d *Damage) Halt(reason, hint string) *flow.Halt {
+	h := &flow.Halt{Reason: reason, Hint: hint}
 	if d != nil {
 		h.Damage = d.Kind
 		h.MayAwaitAdoption = d.MayAwaitAdoption

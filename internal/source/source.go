@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
@@ -34,8 +34,8 @@ type Source interface {
 	CheckTimeline(ctx context.Context, values state.Values, cfg pg.Target, server pg.Timeline) error
 	// Writer returns the identifier with which the source acquires its store, according to the stored values.
 	Writer(values state.Values) string
-	// Target returns what a guard.Watcher needs to tell whether events move.
-	Target() guard.Target
+	// Target returns what a flow.Watcher needs to tell whether events move.
+	Target() flow.Target
 	// Proof reads the evidence of which rows are delivered.
 	Proof(ctx context.Context) (Proof, error)
 	// ProofAfter is Proof for a caller that has read the stored values. If passed is not "", it is a snapshot for which Await has returned,

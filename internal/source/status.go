@@ -3,17 +3,17 @@ package source
 import (
 	"github.com/dustin/go-humanize"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 )
 
 // Status is what Postgres and the store say about a source. Slot and Polling are both nil if it cannot be read.
 type Status struct {
 	Slot    *SlotStatus
 	Polling *PollingStatus
-	Look    guard.Look
-	// Room and HeldBackBy are those of guard.Assessment.
-	Room       *guard.Room
-	HeldBackBy *guard.Transaction
+	Look    flow.Look
+	// Room and HeldBackBy are those of flow.Assessment.
+	Room       *flow.Room
+	HeldBackBy *flow.Transaction
 }
 
 // Readable reports whether the source has been read.

@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -285,7 +285,7 @@ func (r *Runner) ignore(prefix string, cause monitor.IgnoreCause) {
 
 // Own implements downstream.Runner. It tells the guard how far the session has
 // come, and whether it waits for the broker or for the store.
-func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
+func (r *Runner) Own(o flow.Own, status *monitor.Record) flow.Own {
 	state := status.State
 	s := r.latest.Load()
 	if s == nil {
@@ -304,20 +304,20 @@ func (r *Runner) Own(o guard.Own, status *monitor.Record) guard.Own {
 	}
 	switch {
 	case s.checkpoints.awaitsStore():
-		o.Waits = guard.Store
+		o.Waits = flow.Store
 		if time.Since(s.began) < storeMoment {
 			o.Waits = s.failed
 		}
 	case state != monitor.Streaming && state != monitor.Draining, s.inflight.Pending() > 0:
-		o.Waits = guard.Broker
+		o.Waits = flow.Broker
 	case status.WaitsFor == "standby":
-		o.Waits = guard.Standby
+		o.Waits = flow.Standby
 		o.Why = status.Waits
 	case status.WaitsFor == "postgres":
-		o.Waits = guard.Postgres
+		o.Waits = flow.Postgres
 		o.Why = status.Waits
 	case o.Delivered > s.checkpoints.confirmable():
-		o.Waits = guard.Store
+		o.Waits = flow.Store
 	}
 	return o
 }
@@ -327,7 +327,7 @@ type lastSession struct {
 	*session        // nil once it has ended
 	pid      string // of its walsender
 	began    time.Time
-	failed   guard.Side // Store or Broker, if the last session that has ended was waiting for it
+	failed   flow.Side // Store or Broker, if the last session that has ended was waiting for it
 }
 
 // storeMoment is how long a healthy store may take to open. During that time,
@@ -347,9 +347,9 @@ func (r *Runner) showToGuard(s *session) (end func()) {
 		ended := &lastSession{pid: s.stream.PID()}
 		switch {
 		case s.checkpoints.awaitsStore():
-			ended.failed = guard.Store
+			ended.failed = flow.Store
 		case s.output.Sink == nil, s.inflight.Pending() > 0:
-			ended.failed = guard.Broker
+			ended.failed = flow.Broker
 		}
 		r.latest.Store(ended)
 	}
@@ -685,7 +685,7 @@ func (r *Runner) awaitAdvance(ctx context.Context, step event.LSN) event.LSN {
 
 // watchedStep returns the step of the end of WAL that the Watcher has seen last.
 func (r *Runner) watchedStep() event.LSN {
-	end := cmp.Or(r.outlet.Monitor.Watcher.Report(), &guard.Report{}).ServerLSN
+	end := cmp.Or(r.outlet.Monitor.Watcher.Report(), &flow.Report{}).ServerLSN
 	return stepOf(r.outlet.DB.Database.RetainLimits(), end)
 }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -119,12 +119,12 @@ func (s *session) checkMayPublish(ctx context.Context) error {
 	// Another leader may have recorded its destination since this instance has
 	// started.
 	db := &s.outlet.DB
-	recorded := edit.Deployment{
+	recorded := configchange.Deployment{
 		InStore:  true,
-		Recorded: edit.RecordIn(s.output.Store.Values(), db.CheckpointKey(), s.stream.Server.SystemID),
-		Readers:  []edit.Reader{{Slot: db.Database.Slot}},
+		Recorded: configchange.RecordIn(s.output.Store.Values(), db.CheckpointKey(), s.stream.Server.SystemID),
+		Readers:  []configchange.Reader{{Slot: db.Database.Slot}},
 	}
-	if err := edit.Compare(s.outlet.File(), recorded).Err(false); err != nil {
+	if err := configchange.Compare(s.outlet.File(), recorded).Err(false); err != nil {
 		return err
 	}
 	return s.outlet.SeePause(s.output.Store.Values()).Err()

@@ -20,7 +20,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -210,10 +210,10 @@ func timedOut(w source.Wait, slot *replication.Slot, lsn event.LSN) error {
 }
 
 // Target implements source.Source.
-func (s Slot) Target() guard.Target {
-	return guard.Target{
+func (s Slot) Target() flow.Target {
+	return flow.Target{
 		Deployment: database.DeploymentOf(s.db), Slot: s.Config.Slot, Retention: s.db.Database.RetentionSlot(), Publication: s.Config.Publication,
-		Connect: s.db.PG.Connect, Checkpoint: s.db.ReadCheckpoint, Patience: guard.Patience(s.db.Checkpoint.Interval),
+		Connect: s.db.PG.Connect, Checkpoint: s.db.ReadCheckpoint, Patience: flow.Patience(s.db.Checkpoint.Interval),
 	}
 }
 
@@ -286,7 +286,7 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		switch err := db.CheckSidecar(ctx, conn, slot); {
 		case match.Of[*replication.GapError](err):
 			d.Cause = err
-			d.Kind = guard.Gap
+			d.Kind = flow.Gap
 			d.Gap = true
 			return d, nil
 		case err != nil:
@@ -314,15 +314,15 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 	if !isGap && !lacksCheckpoint && !IsMissing(d.Cause) && !d.Gap {
 		return nil, d.Cause
 	}
-	d.Kind = guard.Gap
+	d.Kind = flow.Gap
 	if IsMissing(d.Cause) {
-		d.Kind = guard.Gone
+		d.Kind = flow.Gone
 	}
 	switch {
 	case stored == nil:
 		d.Unbounded = true
 		if slot == nil {
-			d.Kind = guard.NeverSetUp
+			d.Kind = flow.NeverSetUp
 		}
 		if lacksCheckpoint && look.Unusable == nil {
 			if d.MayAwaitAdoption, err = MayAwaitAdoption(ctx, db, conn); err != nil {
@@ -335,7 +335,7 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 			return nil, stored.OfCluster(s.Config.Slot, server.SystemID)
 		}
 		d.Unbounded = true
-		d.Kind = guard.Gone
+		d.Kind = flow.Gone
 	case isGap && (gap.OtherServer || gap.SlotIntact):
 		return nil, d.Cause
 	default:
@@ -349,7 +349,7 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 		}
 		d.Gap = d.Gap || isGap || d.Unbounded
 		if !d.Gap {
-			d.Kind = guard.Incomplete
+			d.Kind = flow.Incomplete
 		}
 	}
 	return s.explained(ctx, conn, d), nil
@@ -380,11 +380,11 @@ func (s Slot) inspectWithoutStore(ctx context.Context, conn *pgx.Conn, d *source
 	case d.Cause == nil:
 		return nil, nil
 	case !d.HasSlot:
-		d.Kind = guard.NeverSetUp
+		d.Kind = flow.NeverSetUp
 	case d.Gap:
-		d.Kind = guard.Gap
+		d.Kind = flow.Gap
 	default:
-		d.Kind = guard.Incomplete
+		d.Kind = flow.Incomplete
 	}
 	return s.explained(ctx, conn, d), nil
 }
@@ -740,11 +740,11 @@ func (s Slot) hadSlot(ctx context.Context) bool {
 // addRisks adds the room of a slot, and the transaction that holds it back. Only a running bridge, which may be nil, knows their trends.
 func addRisks(ctx context.Context, conn *pgx.Conn, slot *replication.Slot, running *monitor.Status, status *source.Status) (err error) {
 	watched := cmp.Or(running, &monitor.Status{})
-	room := guard.RoomOf(slot)
+	room := flow.RoomOf(slot)
 	if room != nil && watched.Room != nil && watched.Room.Left > 0 {
 		room.Seconds = watched.Room.Seconds * float64(room.Left) / float64(watched.Room.Left)
 	}
-	oldest, err := guard.HeldBackBy(ctx, conn, slot)
+	oldest, err := flow.HeldBackBy(ctx, conn, slot)
 	if oldest != nil && watched.HeldBackBy != nil && watched.HeldBackBy.XID == oldest.XID {
 		oldest.Seconds = max(oldest.Seconds, watched.HeldBackBy.Seconds)
 	}

@@ -9,8 +9,8 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/state/filestate"
 	"github.com/walferry/walferry/internal/state/pgstate"
-	"github.com/walferry/walferry/internal/state/sidecar"
 	"github.com/walferry/walferry/sink/kafka/kafkabroker"
 	"github.com/walferry/walferry/sink/kafka/kafkastate"
 	"github.com/walferry/walferry/sink/nats/natsbroker"
@@ -65,7 +65,7 @@ func (o opening) postgresState() pgstate.Store {
 		},
 	}
 	if s.Sink.File != "" {
-		store.CopyPath = string(sidecar.Of(s.Sink.File))
+		store.CopyPath = string(filestate.Of(s.Sink.File))
 	}
 	if s.State.Elsewhere() {
 		store.Config, store.Admin, store.Elsewhere = s.State.ConnConfig, nil, true

@@ -12,8 +12,8 @@ import (
 	"github.com/walferry/walferry/internal/poll"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/state/filestate"
 	"github.com/walferry/walferry/internal/state/pgstate"
-	"github.com/walferry/walferry/internal/state/sidecar"
 	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/internal/wiring/deployment"
 	"github.com/walferry/walferry/sink/kafka"
@@ -91,7 +91,7 @@ func (p Process) Open(s database.Settings) database.DB {
 	if in := p.standIns; in != nil {
 		db.Broker, db.Store, db.Letters = in.broker, in.store, in.letters
 	} else if db.Store == nil && !s.Database.Polls() && config.IsFile(s.Sink.File) {
-		db.Sidecar = sidecar.Of(s.Sink.File)
+		db.Sidecar = filestate.Of(s.Sink.File)
 	}
 	db.Owners = []source.Owner{wal.New(db, s.Database.StateName()), poll.NewSource(db)}
 	return db

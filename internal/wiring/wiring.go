@@ -11,7 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/internal/doctorchecks"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/poll"
 	"github.com/walferry/walferry/internal/publish/downstream"
@@ -28,7 +28,7 @@ type sourceKind struct {
 	traits   source.Traits
 	open     func(database.DB) source.Source
 	runner   func(*downstream.Outlet) downstream.Runner
-	diagnose func(context.Context, *diagnosis.Database)
+	diagnose func(context.Context, *doctorchecks.Database)
 }
 
 func sourceOf(db *config.Database) sourceKind {
@@ -52,7 +52,9 @@ func sourceOf(db *config.Database) sourceKind {
 func Runner(out *downstream.Outlet) downstream.Runner { return sourceOf(&out.DB.Database).runner(out) }
 
 // Diagnose runs the checks of the source of d's database.
-func Diagnose(ctx context.Context, d *diagnosis.Database) { sourceOf(&d.DB.Database).diagnose(ctx, d) }
+func Diagnose(ctx context.Context, d *doctorchecks.Database) {
+	sourceOf(&d.DB.Database).diagnose(ctx, d)
+}
 
 // SlotRunner is Runner for a caller that needs a slot.
 func SlotRunner(out *downstream.Outlet) *wal.Runner { return wal.NewRunner(out, notPolled(out.DB)) }

@@ -163,7 +163,7 @@ var rules = []rule{
 	// The layers of the binary.
 	{
 		in: `./internal/lib/... ./internal/config/... ./internal/broker ./internal/state/... ./internal/table ./internal/audit
-			./internal/health/... ./internal/source/... ./internal/database ./internal/delivery/... ./internal/publish/... ./internal/diagnosis`,
+			./internal/health/... ./internal/source/... ./internal/database ./internal/delivery/... ./internal/publish/... ./internal/doctorchecks`,
 		never: "./sink/... ./internal/state/pgstate",
 		but:   "./sink ./sink/kafka",
 		why:   "these know the contracts of destinations and stores, and not their implementations",
@@ -186,7 +186,7 @@ var rules = []rule{
 		why:    "only wiring chooses brokers, stores and sources, and what lies below it gets a database.DB",
 	},
 	{
-		in: `./internal/audit/... ./internal/database/... ./internal/delivery/... ./internal/diagnosis ./internal/health/monitor/... ./internal/publish/...
+		in: `./internal/audit/... ./internal/database/... ./internal/delivery/... ./internal/doctorchecks ./internal/health/monitor/... ./internal/publish/...
 			./internal/commands/doctor/... ./internal/commands/find/... ./internal/commands/pause/... ./internal/commands/prune/...
 			./internal/commands/reconcile/... ./internal/commands/status/...`,
 		never: "./internal/poll/... ./internal/wal/...",

@@ -29,7 +29,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring/deployment"
 	"github.com/walferry/walferry/replication"
@@ -212,12 +212,12 @@ const (
 
 // deployed is a slot or a poller of walferry.
 type deployed struct {
-	edit.Reader
+	configchange.Reader
 	name        string // the file's own if that of a slot is not known
 	setUp       bool   // `walferry init` has noted its tables; a slot may also have been created for this file by hand
 	relation    relation
-	destination string       // "" if it is not known
-	recorded    *edit.Record // nil if it is not known
+	destination string               // "" if it is not known
+	recorded    *configchange.Record // nil if it is not known
 }
 
 func (d deployed) String() string {
@@ -404,7 +404,7 @@ func (d deployed) open(db database.DB) database.DB {
 
 // compareDestinations finds out whether d publishes to the destination of db, which has its position. It notes that of d.
 func (d *deployed) compareDestinations(ctx context.Context, db database.DB) relation {
-	var found edit.Deployment
+	var found configchange.Deployment
 	err := look(ctx, db, func(ctx context.Context, conn *pgx.Conn) (err error) {
 		found, err = deployment.Read(ctx, db, conn)
 		return err

@@ -10,7 +10,7 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/internal/doctorchecks"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/wiring"
@@ -24,7 +24,7 @@ type client struct {
 	isForState  bool // it is state.dsn
 	login       *pgx.ConnConfig
 	connections database.Connections
-	slots       diagnosis.Slots
+	slots       doctorchecks.Slots
 }
 
 // clientsOf returns the DSNs of cfg. It leaves out one that cannot be read, which another check reports.
@@ -55,7 +55,7 @@ func (c client) connect(ctx context.Context) (*pgx.Conn, error) {
 // databaseOf applies Postgres' default, which is the name of the role.
 func databaseOf(login *pgx.ConnConfig) string { return cmp.Or(login.Database, login.User) }
 
-func slotsOf(entry config.Database) (slots diagnosis.Slots) {
+func slotsOf(entry config.Database) (slots doctorchecks.Slots) {
 	if entry.Polls() {
 		return slots
 	}
@@ -69,7 +69,7 @@ func slotsOf(entry config.Database) (slots diagnosis.Slots) {
 // demand is the part of a whole configuration that counts against the limits of one login.
 type demand struct {
 	role, database, server database.Connections
-	slots                  diagnosis.Slots
+	slots                  doctorchecks.Slots
 }
 
 // demandOn adds up the clients that name the server of login.

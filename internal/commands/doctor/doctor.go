@@ -18,7 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/commands/status"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/internal/doctorchecks"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -309,14 +309,14 @@ func (o *Options) checkDatabase(ctx context.Context, db config.Database, b findi
 		opened = view.DB
 		b.Answered = false
 	}
-	p := &postgres{clients: o.clients, Database: diagnosis.Database{
+	p := &postgres{clients: o.clients, Database: doctorchecks.Database{
 		DB: opened, Broker: b, TransactionAge: o.TransactionAge,
 		InspectTables: commands.InspectTables,
 		Running:       func() *monitor.Status { return view.Running }, Assess: view.Assess,
 	}}
 	unchecked := *p
 	for attempt := 1; ; attempt++ {
-		p.checkSource(ctx, max(diagnosis.Timeout, o.Timeout/2)) // the later checks need time too
+		p.checkSource(ctx, max(doctorchecks.Timeout, o.Timeout/2)) // the later checks need time too
 		if attempt == maxAttempts || !p.mayHaveFailedByDrop(ctx) {
 			break
 		}

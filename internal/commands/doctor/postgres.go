@@ -18,8 +18,8 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
-	"github.com/walferry/walferry/internal/diagnosis"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/doctorchecks"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -27,7 +27,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
@@ -35,7 +35,7 @@ import (
 
 // postgres checks one database.
 type postgres struct {
-	diagnosis.Database
+	doctorchecks.Database
 	clients []client
 }
 
@@ -149,15 +149,15 @@ func (p *postgres) agreeWithVerdict(ctx context.Context) {
 		return
 	}
 	if verdict.Next.Runs("run") { // the checks of a start pass, and a script may start walferry only if doctor does too
-		p.Add(finding.Note, "progress", verdict.Reason, "only another start shows whether the cause is gone", diagnosis.CureOf(verdict)...)
+		p.Add(finding.Note, "progress", verdict.Reason, "only another start shows whether the cause is gone", doctorchecks.CureOf(verdict)...)
 		return
 	}
 	said := p.Failed()
 	if verdict.Next.Runs("repair") {
-		said = p.adviseRepair(diagnosis.CureOf(verdict))
+		said = p.adviseRepair(doctorchecks.CureOf(verdict))
 	}
 	if verdict.Next != nil && verdict.Next.Action == hint.IfForeignSlot {
-		p.adviseAdoption(diagnosis.CureOf(verdict))
+		p.adviseAdoption(doctorchecks.CureOf(verdict))
 	}
 	if !said {
 		p.ReportProgress(verdict)
@@ -238,9 +238,9 @@ func (p *postgres) checkEdit(ctx context.Context) (own bool) {
 			check = "sources"
 		}
 		switch {
-		case d.Effect == edit.Harmless:
+		case d.Effect == configchange.Harmless:
 			p.OK(check, "%s", d.Reason)
-		case d.Effect == edit.Refused:
+		case d.Effect == configchange.Refused:
 			p.Add(Failure, check, d.Reason, "walferry does not start with this file", d.Next)
 		case d.Warns && d.OfTables: // a new address must not fail a check before each rollout
 			p.Add(Warning, check, d.Reason, "events may stop", d.Next)
@@ -292,8 +292,8 @@ func (p *postgres) checkPause(ctx context.Context) {
 
 // adviseOnPrimaries reports a verdict that doubts the server. It comes first, because the other findings may be about the wrong one.
 // Its advice replaces that for a gap.
-func (p *postgres) adviseOnPrimaries(verdict *guard.Judgement) {
-	cure := diagnosis.CureOf(verdict)
+func (p *postgres) adviseOnPrimaries(verdict *flow.Judgement) {
+	cure := doctorchecks.CureOf(verdict)
 	others := slices.DeleteFunc(p.List, func(f finding.Finding) bool { return f.Found == verdict.Sentence() })
 	for i := range others {
 		f := &others[i]

@@ -11,7 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/delivery/cascades"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 )
@@ -117,7 +117,7 @@ func (t *pruner) step(ctx context.Context, l leaf, from string) (deleted audit.R
 	// The DELETE repeats the condition, because a new row may have taken the place of a chosen row. Such a row is not
 	// below the horizon.
 	sql := `/* walferry:prune */ delete from only ` + l.Name + ` as t where ctid = any(` + ctids + `)` + oldAndPassed
-	err = t.guard.Run(ctx, t.conn, l.removal(deletion.Delete), func() (_ int64, err error) {
+	err = t.guard.Run(ctx, t.conn, l.removal(cascades.Delete), func() (_ int64, err error) {
 		if t.dryRun {
 			deleted.Rows = chosen
 			return 0, nil

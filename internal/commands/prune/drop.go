@@ -8,7 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/delivery/cascades"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 )
@@ -49,7 +49,7 @@ func (t *pruner) truncate(ctx context.Context, l leaf) error {
 			return err
 		}
 		// If TRUNCATE waited for its stronger lock, it could deadlock with an application.
-		if err := t.removeAll(ctx, l.removal(deletion.Truncate), "lock table "+l.Name+" nowait; truncate "+l.Name); err != nil {
+		if err := t.removeAll(ctx, l.removal(cascades.Truncate), "lock table "+l.Name+" nowait; truncate "+l.Name); err != nil {
 			return err
 		}
 		return t.others.checkReleases(ctx, tx)
@@ -100,7 +100,7 @@ func (t *pruner) dropIfEmpty(ctx context.Context, l leaf) error {
 		if now.pages > 0 {
 			return errRowsStay
 		}
-		if err := t.removeAll(ctx, l.removal(deletion.Drop), "drop table "+l.Name); err != nil {
+		if err := t.removeAll(ctx, l.removal(cascades.Drop), "drop table "+l.Name); err != nil {
 			return err
 		}
 		return t.others.checkReleases(ctx, tx)
@@ -108,7 +108,7 @@ func (t *pruner) dropIfEmpty(ctx context.Context, l leaf) error {
 }
 
 // removeAll runs the SQL of a TRUNCATE or a DROP in the open transaction.
-func (t *pruner) removeAll(ctx context.Context, r deletion.Removal, sql string) error {
+func (t *pruner) removeAll(ctx context.Context, r cascades.Removal, sql string) error {
 	return t.guard.Run(ctx, t.conn, r, func() (int64, error) { return 0, searchpath.Exec(ctx, t.conn, sql) })
 }
 

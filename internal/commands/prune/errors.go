@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgerrcode"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/internal/doctorchecks"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
@@ -93,7 +93,7 @@ func (t *pruner) missingOwnership(ctx context.Context) string {
 	if !t.background {
 		return ""
 	}
-	statements, err := diagnosis.OwnershipSQL(ctx, t.conn, t.name)
+	statements, err := doctorchecks.OwnershipSQL(ctx, t.conn, t.name)
 	if err != nil || statements == "" {
 		return ""
 	}

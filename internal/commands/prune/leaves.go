@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/walferry/walferry/internal/audit"
-	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/delivery/cascades"
 )
 
 // leaf is a table that stores rows: the outbox table itself, or one of its partitions.
@@ -33,8 +33,8 @@ type leaf struct {
 	File uint32
 }
 
-func (l leaf) removal(s deletion.Statement) deletion.Removal {
-	return deletion.Removal{Statement: s, Name: l.Name, OID: l.OID}
+func (l leaf) removal(s cascades.Statement) cascades.Removal {
+	return cascades.Removal{Statement: s, Name: l.Name, OID: l.OID}
 }
 
 func (t *pruner) leaves(ctx context.Context) ([]leaf, error) {

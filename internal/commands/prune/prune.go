@@ -30,7 +30,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/delivery/cascades"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
@@ -331,14 +331,14 @@ func (p *pass) release(ctx context.Context, tables []*pruner, list *readers.List
 // newPruners returns a pruner for each outbox table. If list is nil, they disregard other readers, and must remove
 // nothing.
 func (p *pass) newPruners(list *readers.List) (tables []*pruner) {
-	guard := deletion.NewGuard(p.DB.Settings)
+	guard := cascades.NewGuard(p.DB.Settings)
 	for _, outbox := range p.DB.Database.Outbox {
 		tables = append(tables, p.newPruner(outbox, guard, list))
 	}
 	return tables
 }
 
-func (p *pass) newPruner(outbox config.Outbox, guard deletion.Guard, list *readers.List) *pruner {
+func (p *pass) newPruner(outbox config.Outbox, guard cascades.Guard, list *readers.List) *pruner {
 	t := &pruner{
 		conn:         p.conn,
 		connect:      p.DB.PG.Connect,

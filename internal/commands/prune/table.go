@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/delivery/deletion"
+	"github.com/walferry/walferry/internal/delivery/cascades"
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/hint"
@@ -27,7 +27,7 @@ type pruner struct {
 	conn       *pgx.Conn
 	connect    table.Connect
 	judge      *judge
-	guard      deletion.Guard
+	guard      cascades.Guard
 	outbox     config.Outbox
 	match      table.Match
 	dryRun     bool

@@ -9,7 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 )
 
 // Duplicates says which delivered rows a recovery may publish again.
@@ -70,8 +70,8 @@ func (a announcer) announce(ctx context.Context, d *deployment, p plan, losses L
 // transactions that are still open a second later are named.
 func (a announcer) nameOpenTransactions(ctx context.Context, conn *pgx.Conn) error {
 	const named = 5
-	before, err := guard.OpenTransactions(ctx, conn, named)
-	before = slices.DeleteFunc(before, func(t guard.Transaction) bool { return !t.MayBeOld() })
+	before, err := flow.OpenTransactions(ctx, conn, named)
+	before = slices.DeleteFunc(before, func(t flow.Transaction) bool { return !t.MayBeOld() })
 	if len(before) == 0 {
 		return err
 	}
@@ -79,9 +79,9 @@ func (a announcer) nameOpenTransactions(ctx context.Context, conn *pgx.Conn) err
 	case <-ctx.Done():
 	case <-time.After(time.Second):
 	}
-	open, err := guard.OpenTransactions(ctx, conn, named)
+	open, err := flow.OpenTransactions(ctx, conn, named)
 	for _, t := range open {
-		if slices.ContainsFunc(before, func(b guard.Transaction) bool { return b.XID == t.XID }) {
+		if slices.ContainsFunc(before, func(b flow.Transaction) bool { return b.XID == t.XID }) {
 			a.tell("a new slot has to wait for %s. To continue, %s", &t, t.Cure())
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/state"
@@ -147,8 +147,8 @@ func (i inspector) explainMissing(err error) error {
 	if i.backfill || !wal.IsMissing(err) {
 		return err
 	}
-	gone := &guard.Halt{Reason: err.Error(), Damage: guard.Gone, NeedsMigration: errors.Is(err, replication.ErrNoTable)}
-	return &hint.Error{Reason: gone.Reason, Hint: guard.JudgeHalt(database.DeploymentOf(i.DB), gone).Cure, Err: err}
+	gone := &flow.Halt{Reason: err.Error(), Damage: flow.Gone, NeedsMigration: errors.Is(err, replication.ErrNoTable)}
+	return &hint.Error{Reason: gone.Reason, Hint: flow.JudgeHalt(database.DeploymentOf(i.DB), gone).Cure, Err: err}
 }
 
 // inspectServer opens the replication connection, which has the timelines, and

@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
@@ -40,7 +40,7 @@ func (e *OriginalRunsError) Error() string {
 
 // Class implements source.Classified.
 func (*OriginalRunsError) Class() (sink.Class, string) {
-	return source.Gap, guard.RenameCopy + ". If this server is to replace the other, stop all instances there first"
+	return source.Gap, flow.RenameCopy + ". If this server is to replace the other, stop all instances there first"
 }
 
 // noticeTime returns how long a leader may go on saying that it leads after it has lost its server. A silent stream
@@ -63,7 +63,7 @@ func AwaitNoOtherLeader(ctx context.Context, o Options, conn *pgx.Conn) error {
 		return err
 	}
 	if o.DryRun {
-		o.Say("warning: " + guard.IfCopy(leader.Name()))
+		o.Say("warning: " + flow.IfCopy(leader.Name()))
 		return nil
 	}
 	server, err := db.Source().ReadServer(ctx, conn)
@@ -78,7 +78,7 @@ func AwaitNoOtherLeader(ctx context.Context, o Options, conn *pgx.Conn) error {
 		leader, err = otherLeader(ctx, db, conn, &claims)
 		switch {
 		case errors.Is(ctx.Err(), context.DeadlineExceeded):
-			return hint.Errorf(guard.IfCopy(name)+". Otherwise try again with a longer --timeout", "the wait for another leader has timed out")
+			return hint.Errorf(flow.IfCopy(name)+". Otherwise try again with a longer --timeout", "the wait for another leader has timed out")
 		case err != nil:
 			return err
 		case leader == nil:

@@ -16,7 +16,7 @@ import (
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
@@ -109,7 +109,7 @@ func (c *call) list(ctx context.Context) error {
 	if check.Uncompared != nil {
 		c.steps = check.Warnings()
 	}
-	for _, d := range check.Differences.With(edit.NeedsStep) {
+	for _, d := range check.Differences.With(configchange.NeedsStep) {
 		c.steps = append(c.steps, d.Sentence())
 	}
 	for began := time.Now(); ; wait.For(ctx, lookEvery) {

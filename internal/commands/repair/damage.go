@@ -7,7 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/wal"
@@ -47,5 +47,5 @@ func InspectFully(ctx context.Context, db database.DB) (*source.Damage, error) {
 		return nil, nil
 	}
 	// The checkpoint does not show the rows that were not published.
-	return &source.Damage{Cause: cause, Kind: guard.Gap, Unbounded: true, HasSlot: true, Gap: true}, nil
+	return &source.Damage{Cause: cause, Kind: flow.Gap, Unbounded: true, HasSlot: true, Gap: true}, nil
 }

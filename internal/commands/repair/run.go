@@ -8,7 +8,7 @@ import (
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/commands/recovery"
 	"github.com/walferry/walferry/internal/commands/setup"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/poll"
@@ -101,7 +101,7 @@ func awaitTables(ctx context.Context, o recovery.Options) (*source.Damage, error
 		if err == nil {
 			return d, nil
 		}
-		wasReset := d.Unbounded && d.Kind != guard.NeverSetUp
+		wasReset := d.Unbounded && d.Kind != flow.NeverSetUp
 		if !errors.Is(err, replication.ErrNoTable) || !wasReset {
 			return nil, err
 		}

@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/commands/recovery"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -308,7 +308,7 @@ func (s *setup) failure(ctx context.Context, err error) error {
 	}
 	if match.Of[*replication.GapError](err) {
 		if leader := instance.OtherLeader(ctx, s.DB, ""); leader != "" {
-			explained.Hint = guard.IfCopy(leader) + ". Otherwise: " + explained.Hint
+			explained.Hint = flow.IfCopy(leader) + ". Otherwise: " + explained.Hint
 		}
 	}
 	if left := s.slotLeft(ctx); left != "" {

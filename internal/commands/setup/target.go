@@ -23,7 +23,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
-	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/internal/doctorchecks"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
@@ -32,7 +32,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/poll"
 	"github.com/walferry/walferry/internal/source"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/source/history"
 	"github.com/walferry/walferry/replication"
 )
@@ -257,7 +257,7 @@ func (s *target) checkEdit(ctx context.Context) error {
 	if err := cmp.Or(err, differences.InitErr(s.DB.AcceptGap)); err != nil {
 		return err
 	}
-	for _, d := range differences.With(edit.NeedsStep) {
+	for _, d := range differences.With(configchange.NeedsStep) {
 		s.did(d.Sentence())
 	}
 	return nil
@@ -549,7 +549,7 @@ func (s *target) prepareUpkeep(ctx context.Context) error {
 			s.granted(fmt.Sprintf("role %s has %s on table %s, for the options audit and keep", s.role, rights, t))
 		}
 	}
-	found, err := diagnosis.CheckUpkeep(ctx, s.DB, s.conn)
+	found, err := doctorchecks.CheckUpkeep(ctx, s.DB, s.conn)
 	for _, f := range found {
 		s.did(f.Label() + ": " + f.Sentence())
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/delivery/readers"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/source"
@@ -37,9 +37,9 @@ type Report struct {
 	// Audit is nil if the audit is off, or if its result cannot be read.
 	Audit *audit.Report `json:"audit,omitempty"`
 	// Undelivered is nil if the dead letters cannot be counted.
-	Undelivered      *monitor.Undelivered `json:"undelivered,omitempty"`
-	Errors           []string             `json:"errors,omitempty"`
-	guard.Assessment                      // its Progress is never nil
+	Undelivered     *monitor.Undelivered `json:"undelivered,omitempty"`
+	Errors          []string             `json:"errors,omitempty"`
+	flow.Assessment                      // its Progress is never nil
 
 	// Behind is for how many seconds events have waited. It is nil if that is not known.
 	Behind    *float64      `json:"seconds_behind,omitempty"`
@@ -107,7 +107,7 @@ func (r *Report) omitSettledLoss(ctx context.Context, v *View) {
 
 // compareFile warns if events move, but not as the command's file says. If nothing moves, the verdict has the reason.
 func (r *Report) compareFile(ctx context.Context, v *View) {
-	if v.storeErr != nil || r.SlotUnusable() || !r.Progress.Is(guard.Flowing) {
+	if v.storeErr != nil || r.SlotUnusable() || !r.Progress.Is(flow.Flowing) {
 		return
 	}
 	for _, d := range database.PeekDifferences(ctx, v.DB) {
@@ -136,7 +136,7 @@ func (r *Report) judge(ctx context.Context, v *View) {
 	if !r.SlotUnusable() {
 		waits := found.source.Look.Waits
 		r.Behind = v.behind(r.Progress, waits, found.note)
-		r.AtMost = waits && r.Progress.Is(guard.Flowing) && v.unseen() > 0
+		r.AtMost = waits && r.Progress.Is(flow.Flowing) && v.unseen() > 0
 	}
 }
 

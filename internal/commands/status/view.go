@@ -17,7 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/delivery/ignored"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/lib/finding"
@@ -104,8 +104,8 @@ func LookAfter(ctx context.Context, cfg *config.Config, db database.DB, local Lo
 		return v
 	}
 	told := v.Running.Progress
-	lacksStore := v.storeErr != nil && told.Is(guard.Flowing)
-	lacksHolder := v.held() && !holds && told.Is(guard.Unknown)
+	lacksStore := v.storeErr != nil && told.Is(flow.Flowing)
+	lacksHolder := v.held() && !holds && told.Is(flow.Unknown)
 	knowsLess := v.Running.Role != "leader" && (lacksStore || lacksHolder)
 	hasOtherSlot := db.Database.Slot != "" && v.Running.Slot != db.Database.Slot && !v.Running.State.Halted()
 	if knowsLess || hasOtherSlot {
@@ -174,7 +174,7 @@ func (v *View) LostWAL() state.LostRanges {
 }
 
 // behind returns for how many seconds events have waited, or nil if that is not known. note is that of a halt which no instance reports, or nil.
-func (v *View) behind(p *guard.Judgement, waits bool, note *halt.PoisonNote) *float64 {
+func (v *View) behind(p *flow.Judgement, waits bool, note *halt.PoisonNote) *float64 {
 	leads, seconds := v.Running != nil && v.Running.Role == "leader", 0.0
 	if v.Running != nil {
 		seconds = v.Running.Behind
@@ -184,9 +184,9 @@ func (v *View) behind(p *guard.Judgement, waits bool, note *halt.PoisonNote) *fl
 		return new(0.0)
 	case note != nil && !note.Waiting.IsZero():
 		return new(max(0, time.Since(note.Waiting).Seconds()))
-	case leads && !p.Is(guard.Stalled):
+	case leads && !p.Is(flow.Stalled):
 		return new(seconds + v.unseen().Seconds())
-	case p.Is(guard.Flowing):
+	case p.Is(flow.Flowing):
 		return nil
 	}
 	for _, i := range v.Instances.Live() {
@@ -217,7 +217,7 @@ func (v *View) unseen() time.Duration {
 
 // inquiry is the verdict of a command, and what it has found on the way.
 type inquiry struct {
-	guard.Assessment
+	flow.Assessment
 	source source.Status
 	err    error            // of the source
 	note   *halt.PoisonNote // about the event at which the last instance has ended, or nil
@@ -226,7 +226,7 @@ type inquiry struct {
 }
 
 // Assess returns the verdict, which is never nil, and what endangers the slot. Only the first call asks the servers, which may take seconds.
-func (v *View) Assess(ctx context.Context) guard.Assessment { return v.inquire(ctx).Assessment }
+func (v *View) Assess(ctx context.Context) flow.Assessment { return v.inquire(ctx).Assessment }
 
 func (v *View) inquire(ctx context.Context) *inquiry {
 	if v.inquiry != nil {
@@ -238,19 +238,19 @@ func (v *View) inquire(ctx context.Context) *inquiry {
 		found.source.Look.Problem = found.err.Error()
 		found.source.Look.Waits = true
 	}
-	q := &guard.Inquiry{Look: found.source.Look, Paused: v.Pause != nil, Silent: v.silentHolder()}
+	q := &flow.Inquiry{Look: found.source.Look, Paused: v.Pause != nil, Silent: v.silentHolder()}
 	q.TwoPrimaries = v.twoPrimaries(ctx)
 	q.OldPrimary = v.oldPrimary(ctx)
 	if leader := v.Instances.Live().Find(instance.Instance.Leads); leader != nil {
 		q.Leader = leader.Name()
 	}
 	if v.storeErr != nil {
-		q.Store = &guard.Outage{Name: v.DB.Store.Place(), Error: finding.Line(v.storeErr)}
+		q.Store = &flow.Outage{Name: v.DB.Store.Place(), Error: finding.Line(v.storeErr)}
 	}
-	facts := guard.Facts{Deployment: database.DeploymentOf(v.DB), Inquiry: q}
+	facts := flow.Facts{Deployment: database.DeploymentOf(v.DB), Inquiry: q}
 	if s := v.Running; s != nil {
 		facts.Told = s.Progress
-		facts.Instance = &guard.Instance{Leads: s.Role == "leader", EventFails: s.Failing != ""}
+		facts.Instance = &flow.Instance{Leads: s.Role == "leader", EventFails: s.Failing != ""}
 		q.ToldOfLoss = s.State == monitor.SlotLost || s.State == monitor.InGap
 	}
 	nobodyChecks := q.Holder == "" && (v.Running == nil || v.Running.State == monitor.Paused)
@@ -263,10 +263,10 @@ func (v *View) inquire(ctx context.Context) *inquiry {
 		v.checkStart(ctx, found.note, q)
 		q.Stop, found.otherStop = v.lastStop()
 	}
-	if guard.NeedsBroker(facts) {
+	if flow.NeedsBroker(facts) {
 		q.Broker = v.brokerOutage(ctx)
 	}
-	found.Assessment = guard.Assessment{Progress: guard.Judge(facts), Room: found.source.Room, HeldBackBy: found.source.HeldBackBy}
+	found.Assessment = flow.Assessment{Progress: flow.Judge(facts), Room: found.source.Room, HeldBackBy: found.source.HeldBackBy}
 	v.inquiry = found
 	return found
 }
@@ -286,7 +286,7 @@ func (v *View) classOf(err error) bridge.Class {
 }
 
 // checkStart notes in q where a bridge that starts now would halt. note is that of openNote.
-func (v *View) checkStart(ctx context.Context, note *halt.PoisonNote, q *guard.Inquiry) {
+func (v *View) checkStart(ctx context.Context, note *halt.PoisonNote, q *flow.Inquiry) {
 	ctx, cancel := context.WithTimeout(ctx, serverTimeout)
 	defer cancel()
 	damage, err := database.Inspect(ctx, v.DB)
@@ -311,12 +311,12 @@ func (v *View) checkStart(ctx context.Context, note *halt.PoisonNote, q *guard.I
 }
 
 // lastStop returns why the last bridge has ended: as own if it had the configuration of this command, and otherwise as other.
-func (v *View) lastStop() (own *guard.Halt, other *halt.Stop) {
+func (v *View) lastStop() (own *flow.Halt, other *halt.Stop) {
 	stop := halt.StopIn(v.values, v.DB.CheckpointKey())
 	if stop == nil || stop.Config != config.Fingerprint(v.cfg, v.DB.Database) {
 		return nil, stop
 	}
-	return &guard.Halt{Reason: stop.String(), Hint: stop.Hint}, nil
+	return &flow.Halt{Reason: stop.String(), Hint: stop.Hint}, nil
 }
 
 // openNote returns the stored note about the event at which an earlier `walferry run` has ended, unless a person has decided on it.
@@ -331,16 +331,16 @@ func (v *View) openNote(ctx context.Context) *halt.PoisonNote {
 }
 
 // silentHolder returns the instance that holds the source, if it is silent.
-func (v *View) silentHolder() *guard.Silent {
+func (v *View) silentHolder() *flow.Silent {
 	silent := v.Instances.Find(func(i instance.Instance) bool { return i.Silent && v.held() && i.Holds(*v.hold) })
 	if silent == nil {
 		return nil
 	}
-	return &guard.Silent{Name: silent.Name(), Overdue: time.Since(v.moved()).Seconds() > silent.Every}
+	return &flow.Silent{Name: silent.Name(), Overdue: time.Since(v.moved()).Seconds() > silent.Every}
 }
 
 // brokerOutage returns why the broker does not answer this command, or nil.
-func (v *View) brokerOutage(ctx context.Context) *guard.Outage {
+func (v *View) brokerOutage(ctx context.Context) *flow.Outage {
 	b, canTell := v.DB.Broker.(broker.Checked)
 	hasJustAnswered := v.values != nil && v.storeInBroker
 	if !canTell || hasJustAnswered || ctx.Err() != nil {
@@ -352,22 +352,22 @@ func (v *View) brokerOutage(ctx context.Context) *guard.Outage {
 		v.Broker = new(b.Check(ctx, v.cfg, nil))
 	}
 	if err := v.Broker.Outage(); err != nil {
-		return &guard.Outage{Name: v.DB.Sink.Name(), Error: finding.Line(err), Hint: v.explain(err).Hint}
+		return &flow.Outage{Name: v.DB.Sink.Name(), Error: finding.Line(err), Hint: v.explain(err).Hint}
 	}
 	return nil
 }
 
-// twoPrimaries returns guard.Inquiry.TwoPrimaries.
-func (v *View) twoPrimaries(ctx context.Context) *guard.Refusal {
+// twoPrimaries returns flow.Inquiry.TwoPrimaries.
+func (v *View) twoPrimaries(ctx context.Context) *flow.Refusal {
 	two := v.DB.PG.Look(ctx).TwoPrimaries()
 	if two == nil {
 		return nil
 	}
-	return &guard.Refusal{Reason: two.Error(), Hint: two.Hint()}
+	return &flow.Refusal{Reason: two.Error(), Hint: two.Hint()}
 }
 
-// oldPrimary returns guard.Inquiry.OldPrimary. A leader that holds the source has made that check itself.
-func (v *View) oldPrimary(ctx context.Context) *guard.Refusal {
+// oldPrimary returns flow.Inquiry.OldPrimary. A leader that holds the source has made that check itself.
+func (v *View) oldPrimary(ctx context.Context) *flow.Refusal {
 	history := v.DB.HistoryIn(v.values)
 	hadPromotion := history.Timeline.ID > 1
 	hasLeader := v.held() && v.Running != nil && v.Running.Role == "leader"
@@ -390,7 +390,7 @@ func (v *View) oldPrimary(ctx context.Context) *guard.Refusal {
 	if !wiring.IsOldPrimary(err) { // the source reports other errors
 		return nil
 	}
-	return &guard.Refusal{Reason: err.Error(), Hint: v.explain(err).Hint}
+	return &flow.Refusal{Reason: err.Error(), Hint: v.explain(err).Hint}
 }
 
 func (v *View) report(ctx context.Context, local Local, version string) Report {

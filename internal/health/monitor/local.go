@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/walferry/walferry/internal/checkpoint"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -16,14 +16,14 @@ type Local struct {
 	Stored     *Stored         // nil until the store was read
 	Letters    *[]state.Letter // the oldest open dead letters, without their events
 	Retained   int64           // bytes of WAL that the retention slot keeps, while there is no session to tell
-	Halt       *guard.Halt     // nil unless the state is a halt
-	Refusal    *guard.Refusal  // nil unless the state is Waiting
-	Deployment guard.Deployment
+	Halt       *flow.Halt      // nil unless the state is a halt
+	Refusal    *flow.Refusal   // nil unless the state is Waiting
+	Deployment flow.Deployment
 	// ForeignFile says that the configuration is not that of the deployment. Such an instance stores nothing.
 	ForeignFile bool
 	// SeesPostgres is true if the last look at the slot or the polled tables has succeeded, whatever its verdict.
 	SeesPostgres bool
-	// FailingStore is guard.Session.FailingStore. Only the status page sets it, because a command asks the store itself.
+	// FailingStore is flow.Session.FailingStore. Only the status page sets it, because a command asks the store itself.
 	FailingStore string
 }
 
@@ -70,7 +70,7 @@ func acknowledgedByLeader(values state.Values, base string) int64 {
 			latest = r
 		}
 	}
-	if !latest.Status.Progress.Is(guard.Flowing) {
+	if !latest.Status.Progress.Is(flow.Flowing) {
 		return 0
 	}
 	return latest.Status.Events

@@ -14,7 +14,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -23,7 +23,7 @@ type Monitor struct {
 	Counters
 	Log     zerolog.Logger
 	Broker  string // its name for people
-	Watcher *guard.Watcher
+	Watcher *flow.Watcher
 	// WhyUnacknowledged returns why the broker does not acknowledge, if that is known. It looks for a reason while stalled is true.
 	WhyUnacknowledged func(stalled bool) string
 

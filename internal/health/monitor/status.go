@@ -7,7 +7,7 @@ import (
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/broker"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -69,11 +69,11 @@ type Status struct {
 	// Pause is not nil while a pause is stored. The state may be another, such as that of a halted bridge.
 	Pause *state.Pause `json:"pause,omitempty"`
 	// Progress says whether events move, also if another instance publishes them. It is nil while nothing watches.
-	Progress *guard.Judgement `json:"progress,omitempty"`
+	Progress *flow.Judgement `json:"progress,omitempty"`
 	// Room is nil if the slot has no limit, or cannot be read.
-	Room *guard.Room `json:"room,omitempty"`
+	Room *flow.Room `json:"room,omitempty"`
 	// HeldBackBy is the open transaction that makes the slot keep WAL, or nil.
-	HeldBackBy *guard.Transaction `json:"held_back_by,omitempty"`
+	HeldBackBy *flow.Transaction `json:"held_back_by,omitempty"`
 	// CatchUp is nil with catch_up: off.
 	CatchUp *CatchUp `json:"catch_up,omitempty"`
 	// Undelivered is nil while the dead letters are not counted, or cannot be read.
@@ -113,7 +113,7 @@ const SynchronousStandby = "synchronous_standby_names takes walferry for a stand
 const SynchronousHarm = "a COMMIT in any database may wait for Kafka, or return before a real standby has it"
 
 // addGuard adds the guard's report, which may be nil, to a status that is complete otherwise.
-func (s *Status) addGuard(r *guard.Report) {
+func (s *Status) addGuard(r *flow.Report) {
 	if r == nil {
 		return
 	}
@@ -121,15 +121,15 @@ func (s *Status) addGuard(r *guard.Report) {
 	s.WALStatus, s.RestartLag, s.ConfirmedLag = r.WALStatus, r.RestartLag, r.ConfirmedLag
 	s.Local.Retained = r.Retained
 	s.Local.SeesPostgres = !r.Blind
-	s.Progress = guard.Judge(s.facts())
+	s.Progress = flow.Judge(s.facts())
 	toldOfLoss := s.State == SlotLost || s.State == InGap
 	if s.Progress.Lost() && !toldOfLoss { // nothing else helps before that is fixed
 		s.Hint = s.Progress.Cure
 	}
-	if !s.Progress.Is(guard.Stalled) {
+	if !s.Progress.Is(flow.Stalled) {
 		return
 	}
-	if s.Ready || s.WaitsFor == string(guard.Walsender) { // or else the session has a more exact reason
+	if s.Ready || s.WaitsFor == string(flow.Walsender) { // or else the session has a more exact reason
 		s.Ready, s.Reason = false, s.Progress.Reason
 	}
 	s.Hint = cmp.Or(s.Hint, s.Progress.Cure)
@@ -154,7 +154,7 @@ type RetentionStatus struct {
 // Name returns the name of a state in text for people.
 func Name(s State) string {
 	if s.Halted() {
-		return guard.Halted
+		return flow.Halted
 	}
 	return string(s)
 }
@@ -162,29 +162,29 @@ func Name(s State) string {
 // Verdict returns whether events move, according to a status that was just taken. It may be nil.
 //
 // s.Progress is patient, because alerts and probes follow it. A person who asks also gets what the session knows already.
-func Verdict(s *Status) *guard.Judgement {
+func Verdict(s *Status) *flow.Judgement {
 	f := s.facts()
 	f.Instance.Session = s.session()
-	return guard.Judge(f)
+	return flow.Judge(f)
 }
 
 // facts returns what s says about whether events move, apart from its session.
-func (s *Status) facts() guard.Facts {
-	i := &guard.Instance{Leads: s.Role == "leader", Paused: s.State == Paused, EventFails: s.Failing != "", Refusal: s.Local.Refusal}
+func (s *Status) facts() flow.Facts {
+	i := &flow.Instance{Leads: s.Role == "leader", Paused: s.State == Paused, EventFails: s.Failing != "", Refusal: s.Local.Refusal}
 	alreadyJudged := s.Progress != nil && s.Progress.Halted
 	switch {
 	case !s.State.Halted(), alreadyJudged:
 	case s.Local.Halt != nil:
 		i.Halt = s.Local.Halt
 	default: // it is the status of another process
-		i.Halt = &guard.Halt{Reason: cmp.Or(s.LastError, s.Reason), Hint: s.Hint}
+		i.Halt = &flow.Halt{Reason: cmp.Or(s.LastError, s.Reason), Hint: s.Hint}
 	}
-	deployment := cmp.Or(s.Local.Deployment, guard.Deployment{Database: s.Database})
-	return guard.Facts{Deployment: deployment, Told: s.Progress, Instance: i}
+	deployment := cmp.Or(s.Local.Deployment, flow.Deployment{Database: s.Database})
+	return flow.Facts{Deployment: deployment, Told: s.Progress, Instance: i}
 }
 
-func (s *Status) session() *guard.Session {
-	session := &guard.Session{PauseStored: s.Pause != nil, Why: s.Reason, FailingStore: s.Local.FailingStore}
+func (s *Status) session() *flow.Session {
+	session := &flow.Session{PauseStored: s.Pause != nil, Why: s.Reason, FailingStore: s.Local.FailingStore}
 	switch {
 	case s.State == Blocked:
 		session.Blocked = s.Reason
@@ -193,17 +193,17 @@ func (s *Status) session() *guard.Session {
 		session.FailureHint = s.Hint
 	case s.Role != "leader":
 	case s.WaitsFor == "standby":
-		session.WaitsFor = guard.Standby
-	case s.WaitsFor == string(guard.Postgres):
-		session.WaitsFor = guard.Postgres
+		session.WaitsFor = flow.Standby
+	case s.WaitsFor == string(flow.Postgres):
+		session.WaitsFor = flow.Postgres
 	case s.Inflight > 0 && time.Since(s.LastProgress) > stallExplainedAfter:
-		session.WaitsFor = guard.Broker
+		session.WaitsFor = flow.Broker
 	}
 	return session
 }
 
 // HintBeside returns the Hint of s if that says more than the next step of a verdict, which may be nil. Otherwise it returns "".
-func HintBeside(s *Status, verdict *guard.Judgement) string {
+func HintBeside(s *Status, verdict *flow.Judgement) string {
 	if verdict == nil || verdict.Cure == "" {
 		return s.Hint
 	}
@@ -222,7 +222,7 @@ type backlog struct{ commit, seen time.Time }
 const backlogLasts = 7 * time.Second
 
 // addLag raises Behind to the time for which the guard has seen events wait. r may be nil.
-func (s *Status) addLag(r *guard.Report, last backlog) {
+func (s *Status) addLag(r *flow.Report, last backlog) {
 	if r == nil {
 		return
 	}
@@ -232,7 +232,7 @@ func (s *Status) addLag(r *guard.Report, last backlog) {
 		return
 	case s.Inflight > 0 && !s.Polls: // the session knows the oldest commit
 		return
-	case s.State == OnStandby && !r.Progress.Is(guard.Stalled): // the leader may have delivered what it has not confirmed
+	case s.State == OnStandby && !r.Progress.Is(flow.Stalled): // the leader may have delivered what it has not confirmed
 		return
 	}
 	if since.Before(last.seen.Add(backlogLasts)) && last.commit.Before(since) {

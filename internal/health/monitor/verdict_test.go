@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 )
 
 func TestTheVerdictAgreesWithTheSession(t *testing.T) {
@@ -17,7 +17,7 @@ func TestTheVerdictAgreesWithTheSession(t *testing.T) {
 		"unknown: the last session has failed: refused":      {State: Waiting, LastError: "refused"},
 		"halted: a gap": {State: InGap, LastError: "a gap"},
 	} {
-		s.Progress = &guard.Judgement{Verdict: guard.Flowing}
+		s.Progress = &flow.Judgement{Verdict: flow.Flowing}
 		if got := Verdict(&s); got.Sentence() != want || got.Alarming() == (want == "flowing") {
 			t.Errorf("got %+v, want %s", got, want)
 		}
@@ -37,7 +37,7 @@ func TestTheLagOfAHalt(t *testing.T) {
 			"after a restart":      {true, backlog{}, 900},
 		} {
 			s := Status{State: Failed, Local: Local{Stored: &Stored{Moved: ago(900)}}}
-			s.addLag(&guard.Report{Lag: guard.Lag{Since: ago(60), Seen: ago(1), Longer: test.restarted}}, test.last)
+			s.addLag(&flow.Report{Lag: flow.Lag{Since: ago(60), Seen: ago(1), Longer: test.restarted}}, test.last)
 			if s.Behind != test.want {
 				t.Errorf("%s: got %g s behind, want %g", name, s.Behind, test.want)
 			}

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/walferry/walferry/internal/delivery"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -15,7 +15,7 @@ func (s *Session) RecordDestination(ctx context.Context, systemID string) error 
 	}
 	key := s.DB.CheckpointKey()
 	record := s.File().Record
-	stored := edit.RecordIn(s.Store.Values(), key, systemID)
+	stored := configchange.RecordIn(s.Store.Values(), key, systemID)
 	routing, notes, err := delivery.FollowRouting(ctx, s.DB, s.Store.Values(), stored)
 	if err != nil {
 		return err

@@ -21,7 +21,7 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
@@ -29,7 +29,7 @@ import (
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/publish/halt"
 	"github.com/walferry/walferry/internal/route"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/kafka"
@@ -43,7 +43,7 @@ type Runner interface {
 	// Maintain does what the source needs between sessions and after the last one, until ctx ends.
 	Maintain(ctx context.Context) error
 	// Own tells the guard what only this instance knows. It completes known, which follows from the state of the bridge.
-	Own(known guard.Own, r *monitor.Record) guard.Own
+	Own(known flow.Own, r *monitor.Record) flow.Own
 	// Sent returns the last transaction whose events were handed to the sink, or the zero position if the source has no transactions.
 	Sent() event.Position
 	// AwaitChange waits until somebody changes the event at which the last session has halted. It returns false if ctx ends, or nobody can.
@@ -259,9 +259,9 @@ func (o *Outlet) Experimenting() bool {
 	return advanced
 }
 
-// File returns the configuration's side of edit.Compare. --adopt-slot holds only until a session has recorded its destination, so that two
+// File returns the configuration's side of configchange.Compare. --adopt-slot holds only until a session has recorded its destination, so that two
 // instances cannot take a position from each other again and again.
-func (o *Outlet) File() edit.File {
+func (o *Outlet) File() configchange.File {
 	f := database.FileOf(o.DB)
 	f.AdoptSlot = f.AdoptSlot && !o.recorded
 	return f

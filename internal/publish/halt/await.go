@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/source"
@@ -55,7 +55,7 @@ func checkNotHalted(ctx context.Context, db database.DB, conn *pgx.Conn) error {
 	if n == nil || n.Position != first.Position {
 		return nil
 	}
-	verdict := guard.JudgeHalt(database.DeploymentOf(db), Facts(db, n))
+	verdict := flow.JudgeHalt(database.DeploymentOf(db), Facts(db, n))
 	return hint.Errorf(verdict.Cure, "this needs the bridge, which has halted: %s", verdict.Reason)
 }
 

@@ -2,17 +2,17 @@ package halt
 
 import (
 	"github.com/walferry/walferry/internal/database"
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 )
 
 // Facts returns what a verdict needs to know of a halt that only its note tells of.
-func Facts(db database.DB, n *PoisonNote) *guard.Halt {
-	return &guard.Halt{Reason: "event " + n.Position + " cannot be published: " + n.Reason, Event: EventOf(db, n)}
+func Facts(db database.DB, n *PoisonNote) *flow.Halt {
+	return &flow.Halt{Reason: "event " + n.Position + " cannot be published: " + n.Reason, Event: EventOf(db, n)}
 }
 
 // EventOf returns what a verdict needs to know of the event of n.
-func EventOf(db database.DB, n *PoisonNote) *guard.Event {
-	return &guard.Event{
+func EventOf(db database.DB, n *PoisonNote) *flow.Event {
+	return &flow.Event{
 		Position:       n.Position,
 		ID:             n.ID[:min(len(n.ID), MaxID)],
 		Unsendable:     n.XID != 0,

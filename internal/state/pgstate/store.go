@@ -26,7 +26,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/webroles"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/internal/state/sidecar"
+	"github.com/walferry/walferry/internal/state/filestate"
 )
 
 // Store implements state.Store, state.Tables, state.Copied, state.Hurried and state.Followed.
@@ -169,7 +169,7 @@ func (s Store) Copy() (c *checkpoint.Checkpoint, place string, err error) {
 	if s.CopyPath == "" {
 		return nil, "", nil
 	}
-	c, err = sidecar.File(s.CopyPath).Read()
+	c, err = filestate.File(s.CopyPath).Read()
 	if err != nil {
 		return nil, "", hint.Errorf("let walferry's user read it. If it is damaged, and the database was not restored, delete it",
 			"%s, the copy of the checkpoint, cannot be read: %v", s.CopyPath, err)
@@ -178,7 +178,7 @@ func (s Store) Copy() (c *checkpoint.Checkpoint, place string, err error) {
 }
 
 // writeCopy replaces the copy of the checkpoint; nil removes it.
-func (s Store) writeCopy(value []byte) error { return sidecar.File(s.CopyPath).Write(value) }
+func (s Store) writeCopy(value []byte) error { return filestate.File(s.CopyPath).Write(value) }
 
 // version is that of the tables. A later version must be able to open them, and this one refuses any other.
 const version = 1

@@ -9,7 +9,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/repo"
 )
 
-//go:generate env WALFERRY_TEST_WRITE_REFERENCE=1 go test -C ../../.. -count=1 -run TestReference ./cmd/walferry ./internal/config ./internal/daemon ./internal/source/edit
+//go:generate env WALFERRY_TEST_WRITE_REFERENCE=1 go test -C ../../.. -count=1 -run TestReference ./cmd/walferry ./internal/config ./internal/daemon ./internal/source/configchange
 //go:generate env WALFERRY_TEST_WRITE_REFERENCE=1 go test -C ../../../test/integration -count=1 -run TestReference ./commands/rights
 
 // Path returns the path of the page with this name.

@@ -12,7 +12,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
-	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/internal/doctorchecks"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/replication"
@@ -20,7 +20,7 @@ import (
 
 // checker holds what earlier checks have found out.
 type checker struct {
-	*diagnosis.Database
+	*doctorchecks.Database
 	store       finding.Store
 	server      replication.Server
 	settings    settings
@@ -33,7 +33,7 @@ type checker struct {
 const reload = "SELECT pg_catalog.pg_reload_conf();"
 
 // Diagnose adds the findings about the server, the publication, the slot and its checkpoint to d.
-func Diagnose(ctx context.Context, d *diagnosis.Database) {
+func Diagnose(ctx context.Context, d *doctorchecks.Database) {
 	c := &checker{Database: d}
 	server, problems, err := replication.InspectServer(ctx, c.Conn)
 	if err == nil && !errors.Is(errors.Join(problems...), replication.ErrInRecovery) { // the remaining checks cannot run on a standby

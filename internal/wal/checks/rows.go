@@ -9,7 +9,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/diagnosis"
+	"github.com/walferry/walferry/internal/doctorchecks"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
@@ -91,7 +91,7 @@ func (c *checker) checkSlotAge(ctx context.Context) error {
 		return nil // an earlier check has reported on them
 	}
 	const name, why = "slot and publication", "`walferry run` stops at the first change that is older than the publication"
-	ctx, cancel := context.WithTimeout(ctx, diagnosis.Timeout/3)
+	ctx, cancel := context.WithTimeout(ctx, doctorchecks.Timeout/3)
 	defer cancel()
 	switch err := wal.CheckSlotAge(ctx, c.DB, false); {
 	case errors.Is(err, hint.ErrOlderSlot):

@@ -15,17 +15,17 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/lib/match"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 )
 
 // Catalog is what a Postgres database shows of its deployments, without any store.
 type Catalog struct {
 	SystemID     string
-	Readers      []edit.Reader // the slots have no Names
+	Readers      []configchange.Reader // the slots have no Names
 	Publications []string
-	Slots        []string      // of all databases of the server
-	Missing      []edit.Reader // the slots that a comment is about, and that the server does not have
-	Forbidden    []string      // as in edit.Deployment
+	Slots        []string              // of all databases of the server
+	Missing      []configchange.Reader // the slots that a comment is about, and that the server does not have
+	Forbidden    []string              // as in configchange.Deployment
 }
 
 // StateLabel begins the line of a publication's comment that names the kind of broker with a slot's checkpoint. It does not begin with
@@ -56,7 +56,7 @@ const pollersSQL = `/* walferry:pollers */ select coalesce(json_agg(json_build_o
 func ReadCatalog(ctx context.Context, db database.DB, conn *pgx.Conn) (*Catalog, error) {
 	var (
 		c              Catalog
-		slots, pollers []edit.Reader
+		slots, pollers []configchange.Reader
 		publications   map[string]publication
 		seesPollers    bool
 	)
@@ -108,11 +108,11 @@ type publication struct {
 }
 
 // readersExcept returns the other slots that the comment of the publication with that name is about.
-func (p publication) readersExcept(slots []string, name string) (others []edit.Reader) {
+func (p publication) readersExcept(slots []string, name string) (others []configchange.Reader) {
 	for line := range strings.SplitSeq(p.Comment, "\n") {
 		slot, _, _ := strings.Cut(strings.TrimPrefix(line, "slot "), " ")
 		if strings.HasPrefix(line, readers.TablesLabel(slot)) && !slices.Contains(slots, slot) {
-			r := edit.Reader{Slot: slot}
+			r := configchange.Reader{Slot: slot}
 			p.describe(&r, name)
 			others = append(others, r)
 		}
@@ -121,7 +121,7 @@ func (p publication) readersExcept(slots []string, name string) (others []edit.R
 }
 
 // describe adds to r what `walferry init` has noted about its slot in the comment of the publication with that name.
-func (p publication) describe(r *edit.Reader, name string) {
+func (p publication) describe(r *configchange.Reader, name string) {
 	for line := range strings.SplitSeq(p.Comment, "\n") {
 		if list, ok := strings.CutPrefix(line, readers.TablesLabel(r.Slot)); ok {
 			r.Publication = name

@@ -1,4 +1,4 @@
-// Package deployment reads the facts about the deployment that has a file's name or slot, for edit.Compare. It changes nothing. It knows both
+// Package deployment reads the facts about the deployment that has a file's name or slot, for configchange.Compare. It changes nothing. It knows both
 // sources, because an edit may change the source.
 package deployment
 
@@ -14,13 +14,13 @@ import (
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/poll"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/state/pgstate"
 )
 
 // Read is database.DB.ReadDeployment.
-func Read(ctx context.Context, db database.DB, conn *pgx.Conn) (d edit.Deployment, err error) {
+func Read(ctx context.Context, db database.DB, conn *pgx.Conn) (d configchange.Deployment, err error) {
 	catalog, err := ReadCatalog(ctx, db, conn)
 	if err != nil {
 		return d, err
@@ -44,11 +44,11 @@ func Read(ctx context.Context, db database.DB, conn *pgx.Conn) (d edit.Deploymen
 }
 
 // readSlot is Read for a file that reads the WAL. values are those of its store.
-func readSlot(ctx context.Context, db database.DB, conn *pgx.Conn, catalog *Catalog, values state.Values) (d edit.Deployment, err error) {
+func readSlot(ctx context.Context, db database.DB, conn *pgx.Conn, catalog *Catalog, values state.Values) (d configchange.Deployment, err error) {
 	key := db.CheckpointKey()
-	d = edit.Deployment{
+	d = configchange.Deployment{
 		InStore:            values[key] != nil,
-		Recorded:           edit.RecordIn(values, key, catalog.SystemID),
+		Recorded:           configchange.RecordIn(values, key, catalog.SystemID),
 		Readers:            catalog.Readers,
 		PublicationMissing: !slices.Contains(catalog.Publications, db.Database.Publication),
 	}
@@ -59,7 +59,7 @@ func readSlot(ctx context.Context, db database.DB, conn *pgx.Conn, catalog *Cata
 		d.Tables, err = db.Remember(values).Memory().Survey(ctx, conn, catalog.SystemID)
 		return d, err
 	}
-	if !slices.ContainsFunc(d.Readers, func(r edit.Reader) bool { return r.Slot != "" }) {
+	if !slices.ContainsFunc(d.Readers, func(r configchange.Reader) bool { return r.Slot != "" }) {
 		return d, nil
 	}
 	stored, err := ReadCheckpoints(ctx, db, conn)
@@ -76,7 +76,7 @@ func readSlot(ctx context.Context, db database.DB, conn *pgx.Conn, catalog *Cata
 		}
 		for _, name := range r.Names {
 			if name == db.Database.Name || db.Store == nil { // without a store, the name means nothing
-				d.Recorded = edit.RecordIn(stored, name+"/"+r.Slot, catalog.SystemID)
+				d.Recorded = configchange.RecordIn(stored, name+"/"+r.Slot, catalog.SystemID)
 			}
 		}
 		if d.Tables.Others, err = db.Sources().OthersAmong(ctx, conn, r.Tables); err != nil {

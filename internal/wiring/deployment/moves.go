@@ -11,7 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/ignored"
 	"github.com/walferry/walferry/internal/lib/quote"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/state"
 )
 
@@ -44,12 +44,12 @@ func topicEditOf(db database.DB, values state.Values) topicEdit {
 
 // findMove returns a move of topics between the slot of db and that of another entry, if their events have no rows. Otherwise it returns nil.
 // It prefers a certain move. It reads the store of another entry only if that can decide, so that one destination does not depend on the others.
-func findMove(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values) (*edit.Move, error) {
+func findMove(ctx context.Context, db database.DB, conn *pgx.Conn, values state.Values) (*configchange.Move, error) {
 	if db.File == nil {
 		return nil, nil
 	}
 	own := topicEditOf(db, values)
-	var uncertain *edit.Move
+	var uncertain *configchange.Move
 	for _, entry := range db.Neighbours() {
 		worstCase := topicEdit{entry: &entry, added: entry.Ignore.Topics, lifted: allTopics}
 		possible, err := movesBetween(ctx, conn, own, worstCase)
@@ -68,7 +68,7 @@ func findMove(ctx context.Context, db database.DB, conn *pgx.Conn, values state.
 		if err != nil {
 			return nil, err
 		}
-		if i := slices.IndexFunc(found, func(m edit.Move) bool { return !m.Uncertain }); i >= 0 {
+		if i := slices.IndexFunc(found, func(m configchange.Move) bool { return !m.Uncertain }); i >= 0 {
 			return &found[i], nil
 		}
 		if found != nil {
@@ -85,10 +85,10 @@ const emptiedSQL = `/* walferry:emptied */ select coalesce(sum(n_tup_del) > 0 an
 	where nspname || '.' || c.relname like $1`
 
 // movesBetween returns the moves of events without rows, in both directions.
-func movesBetween(ctx context.Context, conn *pgx.Conn, a, b topicEdit) (moves []edit.Move, _ error) {
+func movesBetween(ctx context.Context, conn *pgx.Conn, a, b topicEdit) (moves []configchange.Move, _ error) {
 	for _, way := range []struct{ from, to topicEdit }{{a, b}, {b, a}} {
 		for _, source := range config.MovedSources(way.from.entry, way.to.entry, way.from.added, way.to.lifted) {
-			move := edit.Move{From: way.from.entry.Name, To: way.to.entry.Name, Uncertain: a.changesNaming(source) || b.changesNaming(source)}
+			move := configchange.Move{From: way.from.entry.Name, To: way.to.entry.Name, Uncertain: a.changesNaming(source) || b.changesNaming(source)}
 			if source.Messages {
 				moves = append(moves, move)
 				continue

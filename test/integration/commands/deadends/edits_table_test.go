@@ -2,7 +2,7 @@ package deadends
 
 // change is an edit of the file of a deployment that has a backlog.
 type change struct {
-	key      string // as in edit.Rows
+	key      string // as in configchange.Rows
 	from, to string // YAML values, with the variables of editor.save; "" leaves the key out
 	only     func(cell) bool
 	with     settings      // both files have them
@@ -24,7 +24,7 @@ const (
 	secondTable = "{table: second, topic: '$NAME.{aggregatetype}', order_column: seq}"
 )
 
-// changes has an edit for each outcome in edit.Rows that is not harmless.
+// changes has an edit for each outcome in configchange.Rows that is not harmless.
 var changes = []change{
 	{key: "databases", to: "partner"},
 	{key: "databases", from: "partner", quiet: true},

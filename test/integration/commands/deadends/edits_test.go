@@ -15,16 +15,16 @@ import (
 
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/health/monitor"
-	"github.com/walferry/walferry/internal/source/edit"
+	"github.com/walferry/walferry/internal/source/configchange"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 func TestTheEditsCoverTheTableOfKeys(t *testing.T) {
-	rows := edit.Rows()
-	made := map[edit.Outcome]bool{}
+	rows := configchange.Rows()
+	made := map[configchange.Outcome]bool{}
 	for _, c := range changes {
-		switch row := edit.RowOf(rows, c.key); {
+		switch row := configchange.RowOf(rows, c.key); {
 		case c.from == "":
 			made[row.Add] = true
 		case c.to == "":
@@ -34,8 +34,8 @@ func TestTheEditsCoverTheTableOfKeys(t *testing.T) {
 		}
 	}
 	for _, row := range rows {
-		for _, outcome := range []edit.Outcome{row.Add, row.Change, row.Remove} {
-			if outcome.Effect != edit.Harmless && !made[outcome] {
+		for _, outcome := range []configchange.Outcome{row.Add, row.Change, row.Remove} {
+			if outcome.Effect != configchange.Harmless && !made[outcome] {
 				t.Errorf("no edit of %s has this outcome: %s", row.Keys, outcome.Text)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
@@ -36,7 +36,7 @@ func largeTransaction(version string) script {
 		d.write("order")
 
 		stop := crawl(t, pid)
-		if seen := d.staysHealthy(70*time.Second, all); seen[guard.Decoding] == 0 {
+		if seen := d.staysHealthy(70*time.Second, all); seen[flow.Decoding] == 0 {
 			t.Error("no instance has seen the transaction")
 		}
 		d.Do(0, "status", "decoding") // as on a host without walferry

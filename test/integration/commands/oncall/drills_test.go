@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/testkit/servers"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
@@ -199,11 +199,11 @@ func frozenBroker(d *drill, b broker) {
 	d.write("order")
 	var witness *site.Process // if sessions fail, the instances take turns
 	site.Await(d.T, "the side", func() error {
-		var got []guard.Judgement
+		var got []flow.Judgement
 		for _, witness = range all {
 			if p := statusOf(witness).Progress; p != nil {
 				got = append(got, *p)
-				if p.Side == guard.Broker || p.Side == guard.Store && b.keepsState {
+				if p.Side == flow.Broker || p.Side == flow.Store && b.keepsState {
 					return nil
 				}
 			}
@@ -319,7 +319,7 @@ func stalledPolling(t *testing.T, deploy func(options) *drill) {
 	d := deploy(options{polls: true})
 	all := d.start()
 	d.Load(site.InsertOutbox, 20)
-	if seen := d.staysHealthy(time.Minute, all); seen[guard.Unknown] > seen[guard.Flowing]/4 {
+	if seen := d.staysHealthy(time.Minute, all); seen[flow.Unknown] > seen[flow.Flowing]/4 {
 		t.Error("an instance does not see the rows move")
 	}
 	d.began = time.Now()
@@ -336,23 +336,23 @@ func stalledPolling(t *testing.T, deploy func(options) *drill) {
 }
 
 // staysHealthy fails if an alert fires or an instance sees a stall. It returns how often it has seen each verdict.
-func (d *drill) staysHealthy(duration time.Duration, all []*site.Process) map[guard.Verdict]int {
+func (d *drill) staysHealthy(duration time.Duration, all []*site.Process) map[flow.Verdict]int {
 	d.T.Helper()
-	seen := map[guard.Verdict]int{}
+	seen := map[flow.Verdict]int{}
 	for end := time.Now().Add(duration); time.Now().Before(end); <-time.After(3 * time.Second) {
 		if firing := d.firing(); len(firing) > 0 {
 			d.T.Fatalf("false alarm: %v", firing)
 		}
 		for _, p := range all {
 			s := statusOf(p)
-			if s.Progress == nil || s.Progress.Is(guard.Stalled) {
+			if s.Progress == nil || s.Progress.Is(flow.Stalled) {
 				d.T.Fatalf("false alarm: %+v, %+v", s, s.Progress)
 			}
 			seen[s.Progress.Verdict]++
 		}
 	}
 	d.T.Logf("%s: no alert in %s; verdicts %v", d.job, duration, seen)
-	if seen[guard.Flowing] == 0 {
+	if seen[flow.Flowing] == 0 {
 		d.T.Error("no instance has seen events move")
 	}
 	return seen

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/walferry/walferry/internal/health/guard"
+	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -16,7 +16,7 @@ func TestAReloadDoesNotEndAPause(t *testing.T) {
 		p.AwaitState("streaming")
 		d.Do(0, "pause")
 		p.AwaitState("paused")
-		if got := statusOf(p).Progress; got.Is(guard.Flowing) {
+		if got := statusOf(p).Progress; got.Is(flow.Flowing) {
 			d.T.Errorf("got %+v during a pause", got)
 		}
 		d.configure(d.entry("drain_timeout: 1m", ""))

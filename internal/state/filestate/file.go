@@ -1,0 +1,90 @@
+// Package filestate keeps a checkpoint in a file beside sink.file. With a store in Postgres, that is
+// a copy which shows a restore. Without a store, it shows that the slot was dropped or advanced.
+package filestate
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/walferry/walferry/internal/checkpoint"
+)
+
+// File is the path of a checkpoint.
+type File string
+
+const suffix = ".checkpoint"
+
+// Of returns the File beside a file of events.
+func Of(events string) File { return File(events + suffix) }
+
+// Read returns the checkpoint, or nil if the file does not exist.
+func (f File) Read() (*checkpoint.Checkpoint, error) {
+	value, err := os.ReadFile(string(f))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return checkpoint.Parse(value)
+}
+
+// Write replaces the checkpoint; nil removes it. A crash may bring back an older one, but leaves
+// no partial one. Everybody may read it: it has no secret, and `walferry init` may run as another
+// user than the bridge.
+func (f File) Write(value []byte) error {
+	if value == nil {
+		return f.Remove()
+	}
+	next := f + ".new"
+	if err := next.Remove(); err != nil {
+		return err
+	}
+	out, err := os.OpenFile(string(next), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o644)
+	if err != nil {
+		return err
+	}
+	f.keepOwner(out)
+	_, err = out.Write(value)
+	if err := errors.Join(err, out.Sync(), out.Close()); err != nil {
+		return err
+	}
+	return os.Rename(string(next), string(f))
+}
+
+// keepOwner gives a new checkpoint to the owner of the events, if this process may. In a directory
+// like /tmp, that user could not replace a file of root.
+func (f File) keepOwner(next *os.File) {
+	var events unix.Stat_t
+	if unix.Stat(strings.TrimSuffix(string(f), suffix), &events) == nil {
+		_ = next.Chown(int(events.Uid), -1)
+	}
+}
+
+// Remove removes the file if it exists.
+func (f File) Remove() error {
+	if err := os.Remove(string(f)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// CheckWritable fails unless this process may create files in the directory.
+func (f File) CheckWritable() error { return unix.Access(filepath.Dir(string(f)), unix.W_OK) }
+
+// writeDurably is Write, after which a crash brings back no older checkpoint.
+func (f File) writeDurably(value []byte) error {
+	if err := f.Write(value); err != nil {
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(string(f)))
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
