@@ -130,7 +130,7 @@ func TestPlainEnglish(t *testing.T) {
 		}
 	}
 	inCode := 0
-	for _, dir := range []string{"bridge", "checkpoint", "cmd", "consume", "decode", "event", "examples", "inbox", "internal", "outbox", "replication", "route", "saga", "sink"} {
+	for _, dir := range []string{"cmd", "consume", "decode", "examples", "inbox", "internal", "outbox", "replication", "saga", "sink"} {
 		inCode += plainStrings(t, filepath.Join("..", dir))
 	}
 	if inCode < 1000 {

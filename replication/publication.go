@@ -356,7 +356,6 @@ func LockedError(ctx context.Context, conn *pgx.Conn, table string) error {
 		"table %s is locked by %s", table, by)
 }
 
-
 // publication is a row of pg_publication.
 type publication struct {
 	name             string

@@ -24,7 +24,7 @@ func TestNoAdviceAcceptsAGapBeforeRecover(t *testing.T) {
 			return nil
 		case entry.Name() == "commands.md": // generated from the help, which is judged in the code
 			return nil
-		case entry.Name() == "polling.md", strings.HasSuffix(path, filepath.Join("edit", "polling.go")), entry.Name() == "step.go": // without a slot or a store, there is nothing to recover
+		case entry.Name() == "polling.md", strings.HasSuffix(path, filepath.Join("configchange", "polling.go")), strings.HasSuffix(path, filepath.Join("flow", "deployment.go")): // without a slot or a store, there is nothing to recover
 			return nil
 		}
 		text, err := os.ReadFile(path)
@@ -81,7 +81,7 @@ func TestNoAdviceLeadsWithALoss(t *testing.T) {
 		t.Error("the wrong order passes")
 	}
 	root := filepath.Join("..", "..")
-	for _, folder := range []string{"bridge", "cmd", "internal", "docs/guides", "docs/reference", "docs/runbooks.md", "deploy/helm"} {
+	for _, folder := range []string{"cmd", "internal", "sink", "docs/guides", "docs/reference", "docs/runbooks.md", "deploy/helm"} {
 		err := filepath.WalkDir(filepath.Join(root, folder), func(path string, _ fs.DirEntry, err error) error {
 			for _, text := range adviceIn(t, path) {
 				if leadsWithALoss(text) {

@@ -111,11 +111,11 @@ left join pg_attrdef on adrelid = attrelid and adnum = attnum and attgenerated =
 order by n, depth desc`
 
 // describe is a debezium.Catalog. It reads the catalog as it is now, which may be later than the row was written.
-func (o DB) describe(ctx context.Context, l *decode.Layout) ([]debezium.Column, error) {
+func (db DB) describe(ctx context.Context, l *decode.Layout) ([]debezium.Column, error) {
 	columns, _ := debezium.Assume(l)
 	table := l.Schema + "." + l.Table
-	if o.Offline {
-		o.Log.Warn().Str("table", table).Msg("without Postgres, types, NOT NULL and defaults in Debezium's schemas are assumed")
+	if db.Offline {
+		db.Log.Warn().Str("table", table).Msg("without Postgres, types, NOT NULL and defaults in Debezium's schemas are assumed")
 		return columns, nil
 	}
 	names, types, modifiers := make([]string, len(columns)), make([]uint32, len(columns)), make([]int32, len(columns))
@@ -125,7 +125,7 @@ func (o DB) describe(ctx context.Context, l *decode.Layout) ([]debezium.Column, 
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	var gone []string
-	err := o.PG.With(ctx, func(conn *pgx.Conn) error {
+	err := db.PG.With(ctx, func(conn *pgx.Conn) error {
 		// These settings decide how a default is printed.
 		if _, err := conn.Exec(ctx, "begin; set local DateStyle = ISO; set local TimeZone = UTC; set local IntervalStyle = postgres"); err != nil {
 			return err
@@ -152,7 +152,7 @@ func (o DB) describe(ctx context.Context, l *decode.Layout) ([]debezium.Column, 
 		return nil, fmt.Errorf("read the definition of table %s: %w", table, err)
 	}
 	if len(gone) > 0 {
-		o.Log.Warn().Str("table", table).Strs("columns", gone).
+		db.Log.Warn().Str("table", table).Strs("columns", gone).
 			Msg("the table or these columns were dropped or renamed after rows were written: NOT NULL and defaults in Debezium's schemas are assumed")
 	}
 	return columns, nil
@@ -313,32 +313,32 @@ func (db DB) PeekHold(ctx context.Context) *source.Hold {
 }
 
 // Publishing returns the configuration of a sink for events from the WAL.
-func (o DB) Publishing() broker.Config {
-	routes := o.RouteConfig()
-	if !o.Offline && !o.ReadsTables { // otherwise the row was just read
-		routes.Gone = (&claims{o: o, lock: make(chan struct{}, 1)}).gone
+func (db DB) Publishing() broker.Config {
+	routes := db.RouteConfig()
+	if !db.Offline && !db.ReadsTables { // otherwise the row was just read
+		routes.Gone = (&claims{o: db, lock: make(chan struct{}, 1)}).gone
 	}
 	return broker.Config{
-		Config: sink.Config{Route: routes, MaxBuffered: o.Limits().Buffered},
-		Screen: slices.ContainsFunc(o.Database.Sources(), func(r *config.Routing) bool { return r.Policy(route.Refused) == config.DeadLetter }),
+		Config: sink.Config{Route: routes, MaxBuffered: db.Limits().Buffered},
+		Screen: slices.ContainsFunc(db.Database.Sources(), func(r *config.Routing) bool { return r.Policy(route.Refused) == config.DeadLetter }),
 
-		Waiting: o.logWaiting,
-		Sources: o.Database.Sources(),
+		Waiting: db.logWaiting,
+		Sources: db.Database.Sources(),
 	}
 }
 
 // PublishingRows is Publishing for rows that are read from the outbox tables. Their records say so, and have no position.
-func (o DB) PublishingRows() broker.Config {
-	cfg := o.Publishing()
+func (db DB) PublishingRows() broker.Config {
+	cfg := db.Publishing()
 	cfg.Route.Gone = nil
 	cfg.Route.PositionHeader, cfg.Route.Headers = "", []route.Header{{Key: event.HeaderSource, Value: []byte(event.SourceTable)}}
 	return cfg
 }
 
 // logWaiting is the broker.Config.Waiting of every sink.
-func (o DB) logWaiting(why string) {
+func (db DB) logWaiting(why string) {
 	if why != "" {
-		o.Log.Warn().Str("reason", why).Msg(o.Sink.Name() + " does not take an event, waiting until it does")
+		db.Log.Warn().Str("reason", why).Msg(db.Sink.Name() + " does not take an event, waiting until it does")
 	}
 }
 

@@ -62,7 +62,7 @@
   runs:
     - in: >-
         internal/bridge internal/wal/... internal/poll internal/wiring/... internal/delivery/... internal/publish/...
-        internal/doctorchecks internal/daemon cmd/walferry replication internal/checkpoint sink/... consume/...
+        internal/daemon cmd/walferry replication internal/checkpoint sink/... consume/...
       race: true
       skip: >-
         ^TestEachCommandInAMessageExists$ ^TestIndexIsFineFirstAndCoarseLater$ ^TestNoAdviceAcceptsAGapBeforeRecover$
@@ -401,7 +401,7 @@
   verbose: true
   runs:
     - {in: test/sim, flags: -first 0 -seeds 50000, env: GODEBUG=tracebacklabels=1}
-    - {in: bridge, run: TestOneErrorOfAServer TestALastingError, flags: -sweep 0}
+    - {in: internal/bridge, run: TestOneErrorOfAServer TestALastingError, flags: -sweep 0}
     - {in: consume, run: TestModel, flags: -first 0 -seeds 50000}
     - {make: sequences}
     - {make: sequences SEQUENCES=-brokers=sqs}

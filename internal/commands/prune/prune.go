@@ -7,7 +7,7 @@
 // With the audit, it then compares the old rows with their totals: see audit.go. judge.go collects the facts about each
 // row. partition.go finds the partitions whose rows may all be deleted, and drop.go drops them. delete.go deletes single
 // rows, which steps.go finds. In a running bridge, postpone.go first exempts a partition that can soon be dropped.
-// dependents.go finds the views and foreign keys that restrict all this, and package deletion guards each statement.
+// dependents.go finds the views and foreign keys that restrict all this, and package cascades guards each statement.
 //
 // release.go tells other readers of a table which transactions they may delete. Only a running bridge does that, at
 // intervals. The command does not.

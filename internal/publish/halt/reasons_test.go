@@ -24,7 +24,7 @@ import (
 const reasonsFile = "testdata/reasons.txt"
 
 // productFolders are the folders whose code can give an event a reason.
-var productFolders = regexp.MustCompile(`^(decode|route|sink|internal)/`)
+var productFolders = regexp.MustCompile(`^(decode|sink|internal)/`)
 
 var testCode = regexp.MustCompile(`_test\.go$|/testkit/|/sinktest/`)
 
@@ -53,7 +53,7 @@ var reasonHelpers = map[string][]string{
 	"sink/sender":               {"link.refusal"},
 	"sink/webhook":              {"answers"},
 	"internal/lib/jsondepth":    {"TooDeep"},
-	"route":                     {"IllegalTopic", "Router.check", "addMembers", "setPartition", "setTime", "withoutKafka"},
+	"internal/route":            {"IllegalTopic", "Router.check", "addMembers", "setPartition", "setTime", "withoutKafka"},
 	"sink":                      {"PublishError.Why"},
 	"sink/kafka":                {"limits.rejects"},
 }

@@ -1,6 +1,6 @@
 // Package configchange compares a configuration file with the deployment that exists. It asks no server. See docs/adr/0020.
 //
-// A caller passes the facts that it has, and a fact that is not known makes no difference. Package existing reads those that show whose
+// A caller passes the facts that it has, and a fact that is not known makes no difference. Package deployment reads those that show whose
 // deployment it is. Polling adds the facts about its rows, which hold only for the moment in which they were read.
 package configchange
 

@@ -511,7 +511,7 @@ func (m *Memory) limitShortLived() {
 	}
 }
 
-// Tables says what has become of the sources of earlier configurations. Package edit judges it.
+// Tables says what has become of the sources of earlier configurations. Package configchange judges it.
 type Tables struct {
 	// Renamed are the tables that outbox names, and that exist only under another name.
 	Renamed []Former

@@ -168,7 +168,7 @@ func TestTheCommandAndTheGuideHaveTheSettingsOfCreation(t *testing.T) {
 			t.Errorf("%s lacks %s", topic.Command(), setting)
 		}
 	}
-	guide, err := os.ReadFile("../../docs/reference/destinations.md")
+	guide, err := os.ReadFile("../../../docs/reference/destinations.md")
 	if err != nil {
 		t.Fatal(err)
 	}

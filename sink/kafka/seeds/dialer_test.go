@@ -97,7 +97,7 @@ func TestASlowBrokerIsUsedOnceItHasAnswered(t *testing.T) {
 func TestConsumeHasTheSameFiles(t *testing.T) {
 	for _, name := range []string{"dialer.go", "probes.go"} {
 		ours, err := os.ReadFile(name)
-		theirs, errTheirs := os.ReadFile("../../../../consume/internal/seeds/" + name)
+		theirs, errTheirs := os.ReadFile("../../../consume/internal/seeds/" + name)
 		if err := errors.Join(err, errTheirs); err != nil || !bytes.Equal(ours, theirs) {
 			t.Errorf("copy %s to consume/internal/seeds (%v)", name, err)
 		}
