@@ -1,4 +1,4 @@
-// Package event defines how events are identified, for walferry and for consumers of its Kafka records. It depends only on the standard library.
+// Package event defines how events are identified. It depends only on the standard library.
 package event
 
 import (
