@@ -73,11 +73,12 @@ func (db DB) Reopen(change func(*Settings)) DB {
 	return db.Process.Open(settings)
 }
 
-// OpenEntry returns another entry of db.File.
+// OpenEntry returns another entry of db.File, as a part of the work on db.
 func (db DB) OpenEntry(entry config.Database) DB {
 	settings := SettingsOf(db.File, entry, db.Log)
 	settings.Tracer = db.Tracer
 	settings.Use = db.Use
+	settings.IdleOwner = db.IdleOwner
 	return db.Process.Open(settings)
 }
 

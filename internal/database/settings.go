@@ -74,6 +74,8 @@ type Settings struct {
 
 	// Use says whether connections to Postgres are kept alive, and used again.
 	Use pg.Use
+	// IdleOwner is pg.Client.IdleOwner.
+	IdleOwner string
 
 	source.Traits
 	// matched is how many entries Resolve has appended to Database.Outbox.
@@ -111,7 +113,7 @@ func (o Settings) ConnConfig() (*pgx.ConnConfig, error) {
 // Server returns the entry's server in a process. A DSN with several hosts also needs its Choose.
 func (o Settings) Server(process *pg.Process) pg.Server {
 	return pg.Server{
-		Client: pg.Client{Process: process, Entry: o.Database.Name, Use: o.Use},
+		Client: pg.Client{Process: process, Entry: o.Database.Name, Use: o.Use, IdleOwner: o.IdleOwner},
 		DSN:    o.ConnConfig, DSNFile: o.Database.DSNFile, Way: pg.WayFor(o.Pooled, o.Admin != nil),
 	}
 }

@@ -64,7 +64,8 @@ func (p Process) OpenEntry(cfg *config.Config, entry config.Database, log zerolo
 // OpenToCheck is OpenEntry for an entry that is checked beside others, and logs nothing. Call PG.CloseIdle after the checks.
 func (p Process) OpenToCheck(cfg *config.Config, entry config.Database) database.DB {
 	s := database.SettingsOf(cfg, entry, zerolog.Nop())
-	s.Use = pg.Check
+	s.Use = pg.Command
+	s.IdleOwner = entry.Name
 	return p.Open(s)
 }
 

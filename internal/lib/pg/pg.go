@@ -62,9 +62,6 @@ const (
 	Task
 	// Command is a Task that ends soon. It also uses idle connections again.
 	Command
-	// Check is a Command that runs beside those of other entries, so its idle connections are its own.
-	// A server that is full for one entry then neither waits for the others, nor disturbs them.
-	Check
 )
 
 // Client opens the connections of one entry for one kind of work.
@@ -72,6 +69,9 @@ type Client struct {
 	Process *Process
 	Entry   string // its name
 	Use     Use
+	// IdleOwner is equal for the clients that share idle connections. Work that runs beside that of other
+	// entries has its own, so that a server which is full for one neither waits for the others, nor disturbs them.
+	IdleOwner string
 }
 
 // To returns the Target for a configuration.
@@ -79,15 +79,7 @@ func (c Client) To(cfg *pgx.ConnConfig) Target { return Target{cfg, c} }
 
 // CloseIdle closes the idle connections that c may use, and reports whether there were any.
 func (c Client) CloseIdle() bool {
-	return c.Process.idle.close(func(kind idleKind) bool { return kind.owner == c.idleOwner() })
-}
-
-// idleOwner returns the entry of a Check. All other work shares its idle connections.
-func (c Client) idleOwner() string {
-	if c.Use == Check {
-		return c.Entry
-	}
-	return ""
+	return c.Process.idle.close(func(kind idleKind) bool { return kind.owner == c.IdleOwner })
 }
 
 // choiceOf returns the Choice of the entry with that name and those hosts.

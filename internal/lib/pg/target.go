@@ -319,14 +319,14 @@ func (e *connectError) Error() string {
 
 func (e *connectError) Unwrap() error { return e.err }
 
-// Reuse is Connect. For a Command or a Check, it returns the connection that was released after the same purpose, if that is still idle.
+// Reuse is Connect. For a Command, it returns the connection that was released after the same purpose, if that is still idle.
 // The caller passes it to Release, or closes it.
 func (t Target) Reuse(ctx context.Context, way Way, purpose string) (*pgx.Conn, error) {
-	if t.client.Use != Command && t.client.Use != Check {
+	if t.client.Use != Command {
 		return t.Connect(ctx, way)
 	}
 	set := &t.client.Process.idle
-	kind := idleKind{owner: t.client.idleOwner(), purpose: purpose, way: way, host: t.Host, port: t.Port, database: t.Database, role: t.User}
+	kind := idleKind{owner: t.client.IdleOwner, purpose: purpose, way: way, host: t.Host, port: t.Port, database: t.Database, role: t.User}
 	if conn := set.take(kind, nil); conn != nil {
 		return conn, nil
 	}

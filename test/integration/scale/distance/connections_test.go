@@ -157,8 +157,9 @@ func TestAFullEntryLeavesTheIdleConnectionOfAnotherCheck(t *testing.T) {
 	t.Parallel()
 	c := newCommand(t)
 	c.Exec("CREATE ROLE " + c.Name + " LOGIN CONNECTION LIMIT 0")
-	c.db = c.db.Reopen(func(s *database.Settings) { s.Use = pg.Check })
+	c.db = c.db.Reopen(func(s *database.Settings) { s.IdleOwner = c.Name })
 	full := c.db.Reopen(func(s *database.Settings) {
+		s.IdleOwner = "full"
 		s.Database = config.Database{Name: "full", DSN: config.Secret(c.DSNOf(c.Name))}
 	})
 	ctx := t.Context()
@@ -169,4 +170,15 @@ func TestAFullEntryLeavesTheIdleConnectionOfAnotherCheck(t *testing.T) {
 	if c.use(ctx, nothing) != idle {
 		t.Error("the full entry has closed the idle connection of the other")
 	}
+}
+
+func TestACheckMakesRoomForTheNeighbourThatItAsks(t *testing.T) {
+	t.Parallel()
+	c := newCommand(t)
+	c.Exec("CREATE ROLE " + c.Name + " LOGIN CONNECTION LIMIT 1")
+	dsn := config.Secret(c.DSNOf(c.Name))
+	file := &config.Config{Databases: []config.Database{{Name: "own", DSN: dsn}, {Name: "neighbour", DSN: dsn}}}
+	c.db = wiring.ProcessOf(c.db).OpenToCheck(file, file.Databases[0])
+	c.use(t.Context(), nothing)
+	c.Check(c.db.OpenEntry(file.Databases[1]).PG.With(t.Context(), nothing))
 }
