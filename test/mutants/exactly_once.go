@@ -40,7 +40,7 @@ var ofTransactions = []mutant{
 		edits: []edit{
 			{"sink/kafka/kafkastate/store.go", "systemID + \"/\" + s.Key,", "systemID + \"/\" + s.Key + \"/\" + s.Instance,"},
 			{"sink/kafka/kafkastate/store.go", "Topic, Key ", "Instance, Topic, Key "},
-			{"internal/wiring/opening.go", "Broker: o.kafka(),", "Instance: string(o.Database.DSN), Broker: o.kafka(),"},
+			{"internal/wiring/opening.go", "Broker: o.kafka(),", "Instance: string(s.Database.DSN), Broker: o.kafka(),"},
 		},
 		checker: checker{"./test/sim", "TestZombies"},
 		says:    "duplicates:",
