@@ -136,11 +136,12 @@ func (checks periodChecks) states() []periodResult {
 	for i := range checks {
 		p := &checks[i]
 		all[i] = periodResult{
-			Span:    p.Span,
-			state:   p.state(),
-			changed: p.has(changed),
-			unsent:  p.unsent,
-			search:  p.newSearch(),
+			Span:           p.Span,
+			state:          p.state(),
+			changed:        p.has(changed),
+			unsent:         p.unsent,
+			changeAccepted: p.sameIDs() && p.content != 0, // p.sum is the correction
+			search:         p.newSearch(),
 		}
 		if p.scanned {
 			all[i].unsent = min(p.unsent, p.surplus())

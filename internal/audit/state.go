@@ -35,6 +35,8 @@ type periodResult struct {
 	state PeriodState
 	// changed is true if rows were changed after they were sent, even if state is not Changed.
 	changed bool
+	// changeAccepted is true if a correction has accounted for other content under the same ids.
+	changeAccepted bool
 	// unsent is a lower bound of the unsent rows that are still in the period.
 	unsent int64
 	// search is nil unless the totals may identify the unsent rows.
@@ -87,6 +89,13 @@ func (states *PeriodStates) Of(row *table.Row) PeriodState { return states.perio
 
 // MayBeChanged reports whether rows of a row's period are known to have been changed after they were sent.
 func (states *PeriodStates) MayBeChanged(row *table.Row) bool { return states.period(row).changed }
+
+// HadChange is MayBeChanged. It also holds once a repair or a person has accounted for the change,
+// because the records keep the former content.
+func (states *PeriodStates) HadChange(row *table.Row) bool {
+	p := states.period(row)
+	return p.changed || p.changeAccepted
+}
 
 // Unsent returns how many rows of the tables were not sent, at least.
 func (states *PeriodStates) Unsent() (n int64) {

@@ -29,7 +29,7 @@ func (w *run) ownershipOf(t *table.Row, f delivery.Facts) ownership {
 	switch {
 	case t.HasUUID():
 		return ownsAlways
-	case w.changes.MayBeChanged(t) && !identifiedAsUnchanged:
+	case w.changes.HadChange(t) && !identifiedAsUnchanged:
 		return ownsAsChanged
 	case period == audit.Verified, period == audit.Surplus:
 		return ownsNever
