@@ -10,8 +10,8 @@
 //     date a row: see Snapshot.Updates.
 //   - A concurrent DELETE overwrites cmin, by which rows are sorted. So a second read must know rows by their place or
 //     identity, not by their order.
-//   - A sorted read of a large table fills the server's disk. So read it Unsorted or Ranked, note the Places of the rows
-//     to publish, and read only these in order.
+//   - A sorted read writes the keys of all its rows to the server's disk. So read a table Unsorted or Ranked, note the
+//     Places of the rows to publish, and read only these in order.
 //   - Any role can write a row of 1 GB. So a large row is abridged, and its values must then be neither stored nor
 //     compared: see Row.Abridged.
 //   - A slot's exported snapshot may be ahead of pg_xact, and committed rows then look aborted. See

@@ -49,7 +49,7 @@ func (s *rowSet) add(row *Row) {
 	s.sum += maphash.Comparable(s.seed, place{tableOID: row.TableOID, ctid: row.CTID})
 }
 
-// ReadAll is Read for several tables, whose rows it sorts into one order: see mergeSQL. Query.Broken is not used. If a
+// ReadAll is Read for several tables, whose rows it sorts into one order: see mergeKeys. Query.Broken is not used. If a
 // row cannot become an event, visit gets the reason with it.
 func (s *Snapshot) ReadAll(ctx context.Context, queries []Query, visit func(row *Row, broken *RowError) error) error {
 	queries, err := s.prepareAll(ctx, queries)
@@ -103,7 +103,7 @@ func nextFetches(last, bytes int) int {
 
 // declareSQL returns the statements that declare the cursor. It has the tables' own columns only if values is true.
 func (r *reading) declareSQL(values bool) string {
-	sql := searchpath.WithRole(r.conn, "declare walferry no scroll cursor for "+r.mergeSQL(r.queries, values))
+	sql := searchpath.WithRole(r.conn, "declare walferry no scroll cursor for "+r.readSQL(r.queries, values))
 	if slices.ContainsFunc(r.queries, func(q Query) bool { return q.ranges != "" }) {
 		return withRangeScans(sql)
 	}
@@ -149,9 +149,14 @@ func (s *Snapshot) prepare(ctx context.Context, q *Query, number int) (err error
 			q.sorting = sorted
 		}
 	}
-	probe := *q
-	probe.sorting = sorted // so that a wrong order column fails the first read, and not only the one that publishes
-	results := s.conn.PgConn().Exec(ctx, searchpath.WithRole(s.conn, s.selectSQL(probe, true)+" limit 0"))
+	if isPartitioned := !q.only; isPartitioned && q.sorting == sorted {
+		if err := s.findPartitionKeys(ctx, q); err != nil {
+			return err
+		}
+	}
+	// The probe is sorted, so that a wrong order column fails the first read, and not only the one that publishes.
+	probe := s.selectSQL(*q) + s.tableOrderSQL(*q) + " limit 0"
+	results := s.conn.PgConn().Exec(ctx, searchpath.WithRole(s.conn, probe))
 	for results.NextResult() {
 		for i, f := range results.ResultReader().FieldDescriptions() {
 			if i >= firstColumn && q.selects(i-firstColumn) {
@@ -293,7 +298,7 @@ func (r *reading) readOne(ctx context.Context, values [][]byte) error {
 	q.ranges = ""
 	q.at = &place{tableOID: q.row.TableOID, ctid: q.row.CTID}
 	for attempt := 1; ; attempt++ {
-		_, err := r.run(ctx, r.selectSQL(q, true))
+		_, err := r.run(ctx, r.selectSQL(q))
 		refused, ok := errors.AsType[*pgconn.PgError](err)
 		if !ok || r.stopped != nil || !replication.CannotSend(err) {
 			return err

@@ -41,7 +41,7 @@ func (p *Places) Add(relation uint32, tuple uint64) {
 }
 
 // Narrow returns queries that select the noted rows, and usually few others. The queries of several tables stay as
-// they are, because the order between tables can depend on all of their rows: see sortKeys.
+// they are, because the order between tables can depend on all of their rows: see keysAmongTables.
 func (p *Places) Narrow(queries []Query) []Query {
 	if len(queries) != 1 {
 		return queries
@@ -90,5 +90,5 @@ const inRange = "t.ctid between r.first_ctid and r.last_ctid"
 
 // withRangeScans surrounds a statement that uses inRange with settings, so that no table is scanned once for each range.
 func withRangeScans(statement string) string {
-	return "set local enable_tidscan = on; set local enable_seqscan = off; " + statement + "; set local enable_seqscan to default"
+	return "set local enable_seqscan = off; " + statement + "; set local enable_seqscan to default"
 }

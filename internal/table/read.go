@@ -56,6 +56,11 @@ type Query struct {
 	sorts   string         // the same for tables whose order columns can be compared
 	rank    string         // the result of rankSQL, if sorting is ranked
 	number  int            // index among the queries of a read
+
+	// partitionKeys tell Postgres in which partition a row is. If hidesPartition is true, no columns
+	// can do that. Both are set only for a sorted read.
+	partitionKeys  []partitionKey
+	hidesPartition bool
 }
 
 // Transaction identifies a transaction that has written rows.
@@ -228,6 +233,14 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 			Reason: fmt.Sprintf("table %s has not all of the columns that outbox.columns and outbox.order_column name", name),
 			Hint:   "correct outbox.columns and outbox.order_column",
 		}
+	case ok && pgErr.Code == pgerrcode.ConfigurationLimitExceeded:
+		return &hint.ContactError{ // a recovery that nobody attends goes on trying
+			Err:    pgErr,
+			Reason: fmt.Sprintf("read table %s: %v", name, pgErr),
+			Hint: fmt.Sprintf("Postgres sorts about 64 bytes for each row, and more with several outbox tables. If its disk has that room, "+
+				"let a superuser run ALTER ROLE %s IN DATABASE %s SET temp_file_limit = 'SIZE', and try again",
+				pg.QuoteIdentifier(s.role()), pg.QuoteIdentifier(cmp.Or(s.conn.Config().Database, s.role()))),
+		}
 	case ok:
 		return fmt.Errorf("read table %s: %w", name, replication.Redact(pgErr))
 	}
@@ -267,6 +280,9 @@ func (q *Query) rowsInRanges(only bool) string {
 		}
 	}
 	add(q.OrderColumn)
+	for _, key := range q.partitionKeys {
+		add(key.name)
+	}
 	for i, c := range q.Table.Columns {
 		if q.selects(i) {
 			add(c.Name)
@@ -281,14 +297,6 @@ func (q *Query) rowsInRanges(only bool) string {
 // has it.
 func (q *Query) selects(i int) bool {
 	return q.Table.Columns.Needed(i) || slices.Contains(q.columns, q.Table.Columns[i].Name)
-}
-
-// nulls says where the NULLs of the order column sort.
-func (q *Query) nulls() string {
-	if q.Inferred {
-		return " nulls first"
-	}
-	return ""
 }
 
 // relation returns q's table for a FROM list, with the alias t.

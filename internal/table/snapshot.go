@@ -40,6 +40,11 @@ var settings = map[string]string{
 	"jit":                   "off", // compiling a statement for thousands of tables would take minutes
 	"cursor_tuple_fraction": "1",   // plan for reading all rows, not for the first ones
 	"synchronize_seqscans":  "off", // an unsorted read must begin with the same rows if it is repeated: see readEach
+
+	// Rows are read by their places, and no place is read twice.
+	"enable_tidscan":           "on",
+	"enable_partition_pruning": "on",
+	"enable_memoize":           "off",
 }
 
 // Open connects to Postgres and begins a read-only transaction. exported names a snapshot exported by another session;

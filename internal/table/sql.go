@@ -82,14 +82,10 @@ func (s *Snapshot) Order(q Query) Order {
 	return ByXID
 }
 
-// selectSQL returns the SELECT statement for q. It does not cast the outbox columns, so their values have the same text
-// format as in pgoutput.
-func (s *Snapshot) selectSQL(q Query, values bool) string {
-	sql := "select " + strings.Join(s.selected(q, values), ", ") + s.from(q, q.only)
-	if q.sorting == sorted {
-		sql += s.orderBy(q)
-	}
-	return sql
+// selectSQL returns the SELECT statement for the rows of q, in any order. It does not cast the outbox
+// columns, so their values have the same text format as in pgoutput.
+func (s *Snapshot) selectSQL(q Query) string {
+	return "select " + strings.Join(s.selected(q, true), ", ") + s.from(q, q.only)
 }
 
 // selected returns the result columns for q. The table's own columns are among them only if values is true.
@@ -119,20 +115,51 @@ const (
 	commitMicros = "(extract(epoch from " + commitTime + ") * 1000000::numeric)::bigint"
 )
 
-func (s *Snapshot) orderBy(q Query) string {
-	order := []string{s.xminSQL(), "t.cmin::text::bigint", "t.tableoid", "t.ctid"}
+// sortKey is one term of an ORDER BY.
+type sortKey struct {
+	sql        string
+	nullsFirst bool
+}
+
+// orderKeys returns the keys that sort the rows of one table. The last two are tableoid and ctid.
+// The keys are as narrow as possible, because Postgres writes them to disk for a large sort.
+func (s *Snapshot) orderKeys(q Query) (keys []sortKey) {
+	if q.OrderColumn != "" {
+		keys = append(keys, sortKey{sql: column(q.OrderColumn), nullsFirst: q.Inferred})
+	}
+	command := sortKey{sql: "t.cmin::text::oid"} // oid is the only unsigned type of four bytes that sorts
 	if s.CommitTimes {
 		// Rows without a commit timestamp were written before track_commit_timestamp was turned on, so they sort first.
 		// Rows with the same timestamp sort by cmin before xmin, because command IDs keep counting across
-		// subtransactions.
-		order = append([]string{
-			commitTime + " nulls first", "case when " + commitTime + " is null then " + order[0] + " end", order[1],
-		}, order...)
+		// subtransactions. Their IDs are close together, so their ages tell the order.
+		keys = append(keys,
+			sortKey{sql: commitTime, nullsFirst: true},
+			sortKey{sql: "case when " + commitTime + " is null then " + s.xminSQL() + " end"},
+			command,
+			sortKey{sql: "~age(t.xmin)"})
+	} else {
+		keys = append(keys, sortKey{sql: s.xminSQL()}, command)
 	}
-	if q.OrderColumn != "" {
-		order = append([]string{column(q.OrderColumn) + q.nulls()}, order...)
+	return append(keys, sortKey{sql: "t.tableoid"}, sortKey{sql: "t.ctid"})
+}
+
+// orderBy returns an ORDER BY clause. name returns how it refers to the key with an index.
+func orderBy(keys []sortKey, name func(int) string) string {
+	var terms []string
+	for i, key := range keys {
+		term := name(i)
+		if key.nullsFirst {
+			term += " nulls first"
+		}
+		terms = append(terms, term)
 	}
-	return " order by " + strings.Join(order, ", ")
+	return " order by " + strings.Join(terms, ", ")
+}
+
+// tableOrderSQL returns the ORDER BY clause for the rows of one table.
+func (s *Snapshot) tableOrderSQL(q Query) string {
+	keys := s.orderKeys(q)
+	return orderBy(keys, func(i int) string { return keys[i].sql })
 }
 
 func (s *Snapshot) countSQL(q Query, only bool) string { return "select count(*)" + s.from(q, only) }

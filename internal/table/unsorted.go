@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// Postgres sorts rows together with their payloads, so a sorted read of a whole table writes a copy of it to the
-// server's disk. Callers that do not publish the rows can avoid that with Unsorted or Ranked.
+// A sorted read of a whole table writes its keys to the server's disk, and fetches each row singly.
+// Callers that do not publish the rows can avoid that with Unsorted or Ranked.
 
 // sorting says what a caller of ReadAll needs of the order of the rows. Of several queries, the first decides.
 type sorting int
@@ -68,7 +68,7 @@ func (s *Snapshot) rankSQL(q Query, orderType uint32) string {
 		return ""
 	}
 	written := s.xminSQL()
-	if s.CommitTimes { // as in orderBy, rows without a commit time come first: an ID is far below a time in microseconds
+	if s.CommitTimes { // as in orderKeys, rows without a commit time come first: an ID is far below a time in microseconds
 		written = "coalesce(" + commitMicros + ", " + written + ")"
 	}
 	null := int64(math.MaxInt64)

@@ -1,7 +1,8 @@
 package hint
 
-// ContactError is a failure to connect to a server or to log in, with advice that names the setting. Unlike an *Error, it has the class of Err,
-// because a server that restarts may fail in the same way as a wrong setting.
+// ContactError is a failure to connect to a server, to log in, or to stay within a limit, with advice
+// that names the setting. Unlike an *Error, it has the class of Err, because a server that restarts may
+// fail in the same way as a wrong setting.
 type ContactError struct {
 	Reason string
 	Hint   string
