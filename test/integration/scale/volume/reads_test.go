@@ -21,8 +21,10 @@ import (
 
 // These tests compare each cheap way to read a table with the sorted read of all its rows.
 
-func snapshotOf(s *site.Site) *table.Snapshot {
-	cfg, err := pgx.ParseConfig(s.DSN)
+func snapshotOf(s *site.Site) *table.Snapshot { return snapshotAs(s, "postgres") }
+
+func snapshotAs(s *site.Site, role string) *table.Snapshot {
+	cfg, err := pgx.ParseConfig(s.DSNOf(role))
 	s.Check(err)
 	snapshot, err := table.Open(s.T.Context(), pg.To(cfg), "")
 	s.Check(err)
