@@ -2,7 +2,6 @@
 package event
 
 import (
-	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -45,21 +44,37 @@ func (p Position) String() string { return string(p.AppendText(nil)) }
 
 // ParsePosition parses an event position. It accepts only the exact form that Position.AppendText writes.
 func ParsePosition(text string) (Position, error) {
-	if n, err := strconv.ParseUint(strings.TrimPrefix(text, rowPrefix), 10, 64); err == nil && n != 0 && (Position{Index: n}).String() == text {
-		return Position{Index: n}, nil
+	// Any fault in a part shows in the comparison below.
+	var p Position
+	if name, isRowName := strings.CutPrefix(text, rowPrefix); isRowName {
+		p.Index, _ = strconv.ParseUint(name, 10, 64)
+	} else {
+		p = parseParts(text)
 	}
-	parts := strings.Split(text, "/")
-	if len(parts) == 5 {
-		_, err0 := strconv.ParseUint(parts[0], 10, 64)
-		timeline, err1 := strconv.ParseUint(parts[1], 10, 32)
-		lsn, err2 := ParseLSN(parts[2] + "/" + parts[3])
-		index, err3 := strconv.ParseUint(parts[4], 10, 64)
-		p := Position{parts[0], uint32(timeline), lsn, index}
-		if errors.Join(err0, err1, err2, err3) == nil && len(p.SystemID) <= maxSystemID && p.String() == text {
-			return p, nil
-		}
+	var buffer [MaxPosition]byte
+	isComplete := p.IsRowName() || p.SystemID != ""
+	if isComplete && string(p.AppendText(buffer[:0])) == text {
+		return p, nil
 	}
 	return Position{}, fmt.Errorf("%q is not a position such as 7312345678901234567/1/0/15A1DB3/0", text)
+}
+
+// parseParts returns the zero Position if the system identifier is not valid. It ignores other faults.
+func parseParts(text string) Position {
+	system, rest, _ := strings.Cut(text, "/")
+	if _, err := strconv.ParseUint(system, 10, 64); err != nil || len(system) > maxSystemID {
+		return Position{}
+	}
+	next := func(base, bits int) uint64 {
+		var part string
+		part, rest, _ = strings.Cut(rest, "/")
+		n, _ := strconv.ParseUint(part, base, bits)
+		return n
+	}
+	timeline := next(10, 32)
+	high := next(16, 32)
+	low := next(16, 32)
+	return Position{SystemID: system, Timeline: uint32(timeline), CommitLSN: LSN(high<<32 | low), Index: next(10, 64)}
 }
 
 // InWAL reports whether p is a place in the WAL. A row that was read from its table has no position. If it becomes a dead letter, it gets one

@@ -46,7 +46,7 @@ type rowSet struct {
 
 func (s *rowSet) add(row *Row) {
 	s.rows++
-	s.sum += maphash.Comparable(s.seed, place{tableOID: row.TableOID, ctid: row.CTID})
+	s.sum += maphash.Comparable(s.seed, [2]uint64{uint64(row.TableOID), row.Tuple})
 }
 
 // ReadAll is Read for several tables, whose rows it sorts into one order: see mergeKeys. Query.Broken is not used. If a
@@ -125,7 +125,7 @@ func (s *Snapshot) prepareAll(ctx context.Context, queries []Query) (prepared []
 
 // prepare looks up the columns of q's table. So a missing column or privilege is reported for the right table.
 func (s *Snapshot) prepare(ctx context.Context, q *Query, number int) (err error) {
-	q.row = &Row{}
+	q.row = &Row{name: q.Table.Schema + "." + q.Table.Name}
 	q.number = number
 	q.layout = decode.NewLayout(q.Table, &q.row.Event)
 	if q.only, err = s.lock(ctx, *q); err != nil {

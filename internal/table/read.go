@@ -125,7 +125,7 @@ func (q *Query) read(values [][]byte) (broken *RowError, err error) {
 	}
 	r := q.row
 	*r = Row{
-		XID: x, TableOID: uint32(oid), CTID: place, Tuple: tuple, Unsent: len(values) == firstColumn,
+		XID: x, TableOID: uint32(oid), CTID: place, Tuple: tuple, Unsent: len(values) == firstColumn, name: r.name,
 		Event: decode.Event{XID: uint32(x), Source: q.Source, Layout: q.layout, Headers: r.Event.Headers[:0]},
 	}
 	if len(values[class]) > 0 {

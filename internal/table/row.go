@@ -28,10 +28,16 @@ type Row struct {
 	Abridged bool
 
 	rank Rank
+	name string // the result of Table, if it is known
 }
 
 // Table returns schema.table.
-func (r *Row) Table() string { return r.Event.Layout.Schema + "." + r.Event.Layout.Table }
+func (r *Row) Table() string {
+	if r.name != "" {
+		return r.name
+	}
+	return r.Event.Layout.Schema + "." + r.Event.Layout.Table
+}
 
 // HasUUID reports whether the row's id is a UUID, also as text. Other ids may be counted, so that another table or producer has them too.
 func (r *Row) HasUUID() bool {

@@ -81,13 +81,47 @@ func prefix(record []byte) uint64 {
 func (s *Sorter) at(n uint32) []byte { return s.block[int(n)*s.width:][:s.width] }
 
 // sort sorts s.order, the index of the in-memory records. The records themselves do not move.
-func (s *Sorter) sort() {
-	slices.SortFunc(s.order, func(a, b place) int {
-		if c := cmp.Compare(a.prefix, b.prefix); c != 0 || s.width <= 8 {
-			return c
+func (s *Sorter) sort() { s.sortFrom(s.order, 64-8) }
+
+// fewPlaces is the size up to which comparisons sort faster than a further pass of sortFrom.
+const fewPlaces = 48
+
+// sortFrom sorts places whose prefixes are equal above the byte at shift. It is an American flag sort:
+// it groups them by that byte, in place, and then sorts each group.
+func (s *Sorter) sortFrom(places []place, shift int) {
+	if len(places) <= fewPlaces || shift < 0 {
+		slices.SortFunc(places, s.compare)
+		return
+	}
+	var next, ends [256]int
+	for _, p := range places {
+		ends[byte(p.prefix>>shift)]++
+	}
+	total := 0
+	for group, size := range ends {
+		next[group] = total
+		total += size
+		ends[group] = total
+	}
+	start := 0
+	for group, end := range ends {
+		for i := next[group]; i < end; i = next[group] {
+			home := byte(places[i].prefix >> shift)
+			places[i], places[next[home]] = places[next[home]], places[i]
+			next[home]++
 		}
-		return bytes.Compare(s.at(a.record), s.at(b.record))
-	})
+		if end-start > 1 {
+			s.sortFrom(places[start:end], shift-8)
+		}
+		start = end
+	}
+}
+
+func (s *Sorter) compare(a, b place) int {
+	if c := cmp.Compare(a.prefix, b.prefix); c != 0 || s.width <= 8 {
+		return c
+	}
+	return bytes.Compare(s.at(a.record), s.at(b.record))
 }
 
 // spill sorts the in-memory records, appends them to the temporary file as one run, and empties the buffer.

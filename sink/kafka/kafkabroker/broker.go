@@ -388,7 +388,7 @@ func (b Broker) NewReader(ctx context.Context, p broker.Patience) (broker.Reader
 	if err != nil {
 		return nil, err
 	}
-	return &reader{r, partitioner.ForTopic("")}, nil
+	return &reader{Reader: r, partitioner: partitioner.ForTopic("")}, nil
 }
 
 // Acknowledged implements broker.Readable.

@@ -20,6 +20,7 @@ import (
 type reader struct {
 	*kafkaclient.Reader
 	partitioner kgo.TopicPartitioner // it has no state for records with keys
+	keyed       kgo.Record           // is reused by Partition
 }
 
 func (r *reader) IDs(ctx context.Context, names []string) (map[string]string, error) {
@@ -80,7 +81,9 @@ func (r *reader) Read(ctx context.Context, what broker.Range, visit func(*broker
 }
 
 func (r *reader) Partition(key []byte, n int) int32 {
-	return int32(r.partitioner.Partition(&kgo.Record{Key: key, Partition: route.AnyPartition}, n))
+	r.keyed.Key = key
+	r.keyed.Partition = route.AnyPartition
+	return int32(r.partitioner.Partition(&r.keyed, n))
 }
 
 func (r *reader) Repeat(ctx context.Context, s *broker.Stored) error {
