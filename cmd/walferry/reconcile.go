@@ -57,7 +57,7 @@ func reconcileCommand(p *process) *command {
 		Args: noArgs,
 	})
 	choiceFlags(cmd)
-	f := reconcileFlags{memory: 256 << 20}
+	f := reconcileFlags{memory: 64 << 20}
 	flags := cmd.Flags()
 	flags.BoolVar(&f.repair, "repair", false, "publish missing events, without asking; prefer walferry repair")
 	flags.Uint32Var(&f.maxRepair, "max-repair", 1000, "if a database has more missing events than this `number`, publish none and fail")

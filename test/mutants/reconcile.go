@@ -36,7 +36,7 @@ var ofReconcile = []mutant{
 	{
 		name:    "lengths-only",
 		repeats: "records are compared by their lengths: ours",
-		edits:   []edit{{"internal/commands/reconcile/encode.go", "\t\t_, _ = h.Write(part) // it never fails\n", ""}},
+		edits:   []edit{{"internal/commands/reconcile/content.go", "\treturn maphash.Bytes(seed, b)\n", "\treturn uint64(len(b))\n"}},
 		checker: checker{"./internal/commands/reconcile", "TestHashes"},
 		says:    " is ",
 	},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/route"
@@ -38,7 +39,7 @@ func judged(t *testing.T, topics []*topic, history []snapshot, slack uint64, row
 	}
 	if err := each(c.defects, func() error { return nil }, func(b []byte) error {
 		var f defect
-		unpack(b, f.fields())
+		f.code(decoder(b))
 		found = append(found, fmt.Sprintf("%s %d at %d/%d, %d/%d", f.kind, f.tuple, f.partition, f.offset, f.otherPartition, f.otherOffset))
 		return nil
 	}); err != nil {
@@ -363,26 +364,36 @@ func TestSnapshots(t *testing.T) {
 }
 
 func TestEntriesAreReadAsTheyAreWritten(t *testing.T) {
-	check := func(width int, written, read []any, got, want any) {
+	type coded interface{ code(*codec) }
+	check := func(width int, want, got coded) {
 		t.Helper()
-		b := pack(nil, width, written)
-		unpack(b, read)
-		if !reflect.DeepEqual(got, want) || len(b) != width {
-			t.Errorf("%+v in %d bytes, want %+v in %d", got, len(b), want, width)
+		b := make([]byte, width)
+		want.code(encoder(b))
+		got.code(decoder(b))
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}
-	r := row{id: ids(7), topic: 1 << 31, partition: 9, relation: 1 << 31, tuple: 1 << 47, content: 3, key: 4, xid: 5, rank: 6, source: 7, state: delivery.DeadLetter}
-	var r2 row
-	check(entryWidth, r.fields(), r2.fields(), &r2, &r)
-	k := record{id: ids(7), topic: 2, partition: 9, offset: 1 << 40, content: 3, key: 4, at: position{1, 2, 3, 4}, positioned: true, replayed: true, repaired: true, fullCount: true}
-	var k2 record
-	check(entryWidth, k.fields(), k2.fields(), &k2, &k)
-	s := suspect{row: row{topic: 2, partition: 3, relation: 4, tuple: 5, key: 6, xid: 7, rank: 8, source: 9}, missing: true, offset: 10, at: position{1, 2, 3, 4}, positioned: true}
-	var s2 suspect
-	check(suspectWidth, s.fields(), s2.fields(), &s2, &s)
+	history := row{
+		topic: 1 << 31, partition: -1, relation: 1 << 31, tuple: 1 << 47, key: 4, xid: 5, rank: 6, source: 7, tiebreak: [tiebreakWidth]byte{1, 11: 2},
+		state: delivery.DeadLetter, minute: noDoubt, inDoubt: true, settled: true, mayRepeat: true,
+	}
+	r := history
+	r.id = ids(7)
+	r.content = 3
+	r.owns = ownsNever
+	r.changed = true
+	r.payload = [partBytes]byte{1, 2, 3, 4}
+	check(entryWidth, &r, &row{})
+	at := position{1, 2, 3, 4}
+	check(entryWidth, &record{
+		id: ids(7), topic: 2, partition: 9, offset: 1 << 40, content: 3, key: 4, at: at,
+		positioned: true, replayed: true, retried: true, repaired: true, fullCount: true,
+	}, &record{})
+	check(suspectWidth, &suspect{row: history, missing: true, offset: 10, at: at, positioned: true, command: true, retried: true, repeat: true}, &suspect{})
 	f := defect{1, 2, Different, 3, 4, -1, 5, -1, 1 << keyPart}
-	var f2 defect
-	check(defectWidth, f.fields(), f2.fields(), &f2, &f)
+	check(defectWidth, &f, &defect{})
+	check(sparseWidth, &sparse{defect: f, row: row{source: 7, minute: noDoubt}}, &sparse{})
 }
 
 func TestDefectsFindTheirRowsAgain(t *testing.T) {
@@ -427,7 +438,7 @@ func TestDefectsFindTheirRowsAgain(t *testing.T) {
 						t.Fatal(err)
 					}
 					var f defect
-					unpack(b, f.fields())
+					f.code(decoder(b))
 					if f.otherOffset != int64(n) || f.offset != int64(found) {
 						t.Fatalf("row %d has %+v", n, f)
 					}
@@ -455,24 +466,34 @@ func TestHashes(t *testing.T) {
 			ids[v] = id
 		}
 	}
-	contents := map[uint64]string{}
-	for _, parts := range [][][]byte{
-		{[]byte("k"), []byte("v")},
-		{[]byte("k"), []byte("w")},
-		{[]byte("l"), []byte("v")},
-		{[]byte("kv"), {}},
-		{[]byte("k"), {}},
-		{[]byte("k"), nil},
-		{[]byte("k"), []byte("v"), []byte("t")},
-		{[]byte("k"), []byte("vt"), {}},
-		{nil, []byte("v")},
-		{{}, []byte("v")},
-	} {
-		v, name := h.bytes(parts...), fmt.Sprintf("%#v", parts)
-		if other, ok := contents[v]; ok {
-			t.Errorf("%s is %s", name, other)
+
+	c := newContentHasher(database.DB{}, nil)
+	c.compareHeader("a")
+	c.compareHeader("b")
+	message := func(key, value []byte, headers ...string) *route.Message {
+		m := &route.Message{Key: key, Value: value}
+		for _, header := range headers {
+			m.Add(header[:1], []byte(header[1:]))
 		}
-		contents[v] = name
+		return m
+	}
+	k := []byte("k")
+	v := []byte("v")
+	contents := map[uint64]int{}
+	for i, m := range []*route.Message{
+		message(k, v), message(v, k), message(k, []byte("w")), message([]byte("l"), v), message([]byte("kv"), []byte{}),
+		message(k, []byte{}), message(k, nil), message(nil, v), message([]byte{}, v),
+		message(k, v, "a"), message(k, v, "a1"), message(k, v, "b1"), message(k, v, "a1", "a1"),
+		message(k, v, "a1", "b2"), message(k, v, "a2", "b1"), message(k, v, "a1", "a2"), message(k, v, "a2", "a1"),
+	} {
+		content := c.hash(m).content
+		if other, ok := contents[content]; ok {
+			t.Errorf("message %d is message %d", i, other)
+		}
+		contents[content] = i
+	}
+	if c.hash(message(k, v, "a1", "b3", "a2")) != c.hash(message(k, v, "b3", "c4", "a1", "a2")) {
+		t.Error("the order of different names, or a header that no row has, changes the hashes")
 	}
 }
 

@@ -40,7 +40,7 @@ func (w *run) noteChange(r *row, t *table.Row, known delivery.State) error {
 	}
 	facts, err := w.recorded.evidence.Facts(t, delivery.Findings{Totals: w.changes})
 	r.changed = known == delivery.Delivered || delivery.Decide(facts) == delivery.Done
-	copy(r.payload[:], w.content.parts(&route.Message{Value: t.Event.Payload}).at(valuePart))
+	copy(r.payload[:], w.content.hash(&route.Message{Value: t.Event.Payload}).parts.at(valuePart))
 	return err
 }
 

@@ -51,7 +51,7 @@ type comparison struct {
 	// entries has the rows and the records, sorted by the hash of topic and event id.
 	entries *spill.Sorter
 
-	// suspects has the events that may be missing or out of order, sorted by topic, partition and key. They can be
+	// suspects has the events that may be missing or out of order, sorted by key, topic and partition. They can be
 	// judged only after all entries are paired, because the pairs show what may have expired.
 	suspects *spill.Sorter
 
@@ -126,6 +126,7 @@ func newComparison(dir string, memory int, headers ...string) *comparison {
 		firstUse:  map[headerUse]int64{},
 		differing: map[string]int64{},
 		dir:       dir,
+		buffer:    make([]byte, max(entryWidth+partsWidth(headers), suspectWidth, sparseWidth)),
 		owed:      func(*row, bool) {},
 		entries:   spill.New(dir, entryWidth+partsWidth(headers), memory/2),
 		suspects:  spill.New(dir, suspectWidth, memory/8*3),
@@ -142,24 +143,26 @@ func (c *comparison) Close() error {
 // row adds an outbox row to the comparison. The row's topic must already be in c.topics.
 func (c *comparison) row(r *row) error {
 	c.topics[r.topic].counts.Rows++
-	return c.addEntry(r.fields(), r.parts)
+	r.code(encoder(c.buffer))
+	return c.addEntry(r.parts)
 }
 
 // record adds a record to the comparison.
 func (c *comparison) record(r *record) error {
 	c.topics[r.topic].counts.Records++
-	return c.addEntry(r.fields(), r.parts)
+	r.code(encoder(c.buffer))
+	return c.addEntry(r.parts)
 }
 
-func (c *comparison) addEntry(fields []any, p parts) error {
-	c.buffer = pack(c.buffer, entryWidth+partsWidth(c.headers), fields)
+// addEntry adds the entry in the buffer, followed by its parts.
+func (c *comparison) addEntry(p parts) error {
 	copy(c.buffer[entryWidth:], p)
-	return c.entries.Add(c.buffer)
+	return c.entries.Add(c.buffer[:entryWidth+partsWidth(c.headers)])
 }
 
-func (c *comparison) add(to *spill.Sorter, width int, fields []any) error {
-	c.buffer = pack(c.buffer, width, fields)
-	return to.Add(c.buffer)
+func (c *comparison) addSuspect(s *suspect) error {
+	s.code(encoder(c.buffer))
+	return c.suspects.Add(c.buffer[:suspectWidth])
 }
 
 // finish finds the mismatches among the outbox rows and records that were added. history holds past Postgres snapshots,
@@ -232,7 +235,8 @@ func (c *comparison) defect(f *defect, r *row) error {
 	if f.kind == Missing {
 		c.toRepair.Add(r.relation, r.tuple)
 	}
-	return c.add(c.defects, defectWidth, f.fields())
+	f.code(encoder(c.buffer))
+	return c.defects.Add(c.buffer[:defectWidth])
 }
 
 // defectIndex returns the mismatches found, indexed by the tableoid and ctid of their rows. It may be called once,
@@ -258,9 +262,9 @@ func (c *comparison) without(r *row, s delivery.State) {
 // of order.
 func (c *comparison) judgeSuspects(step func() error) error {
 	var orders orders
+	var s suspect
 	return each(c.suspects, step, func(b []byte) error {
-		var s suspect
-		unpack(b, s.fields())
+		s.code(decoder(b))
 		t := c.topics[s.row.topic]
 		source := c.sources[s.row.source]
 		xid := s.row.xid
@@ -416,8 +420,10 @@ type sparse struct {
 
 const sparseWidth = defectWidth + 2 + 4
 
-func (s *sparse) fields() []any {
-	return append(s.defect.fields(), &s.row.source, (*int32)(&s.row.minute))
+func (s *sparse) code(c *codec) {
+	s.defect.code(c)
+	c.uint16(&s.row.source)
+	c.int32((*int32)(&s.row.minute))
 }
 
 // noteHeaders notes which headers a record has and lacks. The record must be like the row in all else.
@@ -447,14 +453,15 @@ func (c *comparison) noteHeaders(r *row, k *record) error {
 		otherOffset: -1,
 		parts:       lacking,
 	}}
-	return c.add(c.sparse, sparseWidth, s.fields())
+	s.code(encoder(c.buffer))
+	return c.sparse.Add(c.buffer[:sparseWidth])
 }
 
 // judgeSparse reports the records that lack a header although an earlier record has it.
 func (c *comparison) judgeSparse(step func() error) error {
 	return each(c.sparse, step, func(b []byte) error {
 		var s sparse
-		unpack(b, s.fields())
+		s.code(decoder(b))
 		lacking := s.parts
 		for i := firstHeaderPart; i < firstHeaderPart+len(c.headers); i++ {
 			use := headerUse{topic: s.topic, partition: s.partition, source: s.row.source, part: i}
@@ -489,12 +496,11 @@ func (c *comparison) pair(step func() error) error {
 		}
 		if b[len(id)] == recordSide {
 			k := record{parts: parts(b[entryWidth:])}
-			unpack(b, k.fields())
+			k.code(decoder(b))
 			return e.record(&k)
 		}
-		r := row{parts: parts(b[entryWidth:])}
-		unpack(b, r.fields())
-		return e.row(r)
+		e.row(b)
+		return nil
 	})
 	if err != nil {
 		return err

@@ -285,7 +285,7 @@ func (p *past) compare(t *testing.T, memory int) (found map[string]bool, counts 
 	last := uint64(0)
 	if err := each(c.defects, func() error { return nil }, func(b []byte) error {
 		var f defect
-		unpack(b, f.fields())
+		f.code(decoder(b))
 		if f.tuple < last {
 			t.Errorf("defect of row %d after that of %d", f.tuple, last)
 		}

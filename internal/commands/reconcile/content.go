@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/maphash"
 	"slices"
@@ -20,7 +21,7 @@ const maxHeaders = 100_000
 
 // contentHasher hashes messages, so that the message of a row and a record can be compared without keeping either.
 type contentHasher struct {
-	*hasher
+	hasher
 	namer *delivery.Namer
 
 	// named is the result of namedHeaders.
@@ -28,7 +29,13 @@ type contentHasher struct {
 
 	// compared has the hashed names of the headers that are compared: see compareHeader.
 	compared map[uint64]bool
+
+	// headers is reused for each message.
+	headers []hashedHeader
 }
+
+// hashedHeader has the hashes of a header's name and value.
+type hashedHeader struct{ name, value uint64 }
 
 func newContentHasher(db database.DB, queries []table.Query) *contentHasher {
 	var columns decode.Columns
@@ -55,52 +62,81 @@ func newContentHasher(db database.DB, queries []table.Query) *contentHasher {
 func (c *contentHasher) compareHeader(name string) {
 	varies := name == format.HeaderTime || name == event.HeaderDatabase || strings.HasPrefix(name, "__debezium.")
 	if !varies && len(c.compared) < maxHeaders {
-		c.compared[maphash.String(c.hasher[0], name)] = true
+		c.compared[c.text(name)] = true
 	}
 }
 
-func (c *contentHasher) compares(header string) bool {
-	return c.compared[maphash.String(c.hasher[0], header)]
+// hashes are all that is compared of a message.
+type hashes struct {
+	// content stands for the key, the value and the headers, and key for the topic and the key.
+	content, key uint64
+	parts        parts
 }
 
-// key hashes the topic and the key of a message.
-func (c *contentHasher) key(m *route.Message) uint64 { return c.bytes([]byte(m.Topic), m.Key) }
-
-// whole hashes all that is compared of a message: its key, its value and its headers.
-func (c *contentHasher) whole(m *route.Message) uint64 {
-	parts := append(make([][]byte, 0, 16), m.Key, c.namer.Value(m))
-	// Not every broker keeps the order of the headers.
-	byName := func(a, b route.Header) int { return strings.Compare(a.Key, b.Key) }
-	for _, h := range slices.SortedStableFunc(slices.Values(m.Headers), byName) {
-		if c.compares(h.Key) {
-			parts = append(parts, []byte(h.Key), h.Value)
-		}
-	}
-	return c.bytes(parts...)
-}
-
-// parts hashes the value and the headers of a message separately.
-func (c *contentHasher) parts(m *route.Message) parts {
+// hash reads each byte of a message once.
+func (c *contentHasher) hash(m *route.Message) hashes {
 	// A sum does not depend on the order of the headers. Its lowest bit is set, so that it differs from absent.
-	var sums [keyPart]uint32
-	add := func(part int, values ...[]byte) {
-		sums[part] += uint32(c.bytes(values...)) &^ 1
-		sums[part] |= 1
+	var buffer [keyPart * partBytes]byte
+	sums := buffer[:partsWidth(c.named)]
+	add := func(part int, hash uint64) {
+		sum := sums[part*partBytes:]
+		binary.BigEndian.PutUint32(sum, (binary.BigEndian.Uint32(sum)+uint32(hash)&^1)|1)
 	}
-	add(valuePart, c.namer.Value(m))
-	for _, h := range m.Headers {
-		if !c.compares(h.Key) {
+	key := c.bytes(m.Key)
+	value := c.bytes(c.namer.Value(m))
+	add(valuePart, value)
+
+	c.headers = c.headers[:0]
+	for _, header := range m.Headers {
+		h := hashedHeader{name: c.text(header.Key)}
+		if !c.compared[h.name] {
 			continue
 		}
-		if i, named := slices.BinarySearch(c.named, h.Key); named {
-			add(firstHeaderPart+i, h.Value)
+		h.value = c.bytes(header.Value)
+		c.headers = append(c.headers, h)
+		if i, named := slices.BinarySearch(c.named, header.Key); named {
+			add(firstHeaderPart+i, h.value)
 		} else {
-			add(otherHeadersPart, []byte(h.Key), h.Value)
+			add(otherHeadersPart, c.join(h.name, h.value))
 		}
 	}
-	b := make([]byte, 0, keyPart*partBytes)
-	for _, sum := range sums[:firstHeaderPart+len(c.named)] {
-		b = binary.BigEndian.AppendUint32(b, sum)
+
+	// Not every broker keeps the order of the headers. Those with the same name do keep it.
+	slices.SortStableFunc(c.headers, func(a, b hashedHeader) int { return cmp.Compare(a.name, b.name) })
+	content := c.join(key, value)
+	for _, h := range c.headers {
+		content = c.join(content, c.join(h.name, h.value))
 	}
-	return parts(b)
+	return hashes{content: content, key: c.join(c.text(m.Topic), key), parts: parts(sums)}
+}
+
+// hasher hashes with random seeds, so that nobody can prepare ids that collide.
+type hasher [2]maphash.Seed
+
+func newHasher() hasher { return hasher{maphash.MakeSeed(), maphash.MakeSeed()} }
+
+// identity returns the 128-bit hash of an event's topic and id.
+func (h *hasher) identity(topic string, id []byte) (v identity) {
+	for i, seed := range h {
+		both := [2]uint64{maphash.String(seed, topic), hashBytes(seed, id)}
+		binary.BigEndian.PutUint64(v[8*i:], maphash.Comparable(seed, both))
+	}
+	return v
+}
+
+func (h *hasher) bytes(b []byte) uint64 { return hashBytes(h[0], b) }
+
+func (h *hasher) text(s string) uint64 { return maphash.String(h[0], s) }
+
+// join returns one hash for two, whose order matters.
+func (h *hasher) join(first, second uint64) uint64 {
+	return maphash.Comparable(h[0], [2]uint64{first, second})
+}
+
+// hashBytes tells nil from an empty value.
+func hashBytes(seed maphash.Seed, b []byte) uint64 {
+	if b == nil {
+		return ^maphash.Bytes(seed, b)
+	}
+	return maphash.Bytes(seed, b)
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"hash/maphash"
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/delivery"
@@ -158,133 +157,94 @@ const (
 	recordSide
 )
 
-// Each fields method lists a struct's fields in the order in which they are encoded, and therefore sorted.
+// Each code method lists a struct's fields in the order in which they are encoded, and therefore sorted.
+// The sorter is fastest if the first eight bytes differ, so a hash comes first.
 
-func (r *row) fields() []any {
-	return []any{
-		r.id[:], rowSide, &r.relation, &r.tuple, &r.topic, &r.content, &r.key, &r.xid, &r.partition, &r.rank, &r.source, (*uint8)(&r.state), (*uint8)(&r.owns),
-		(*int32)(&r.minute), &r.inDoubt, &r.settled, &r.mayRepeat, &r.changed, r.payload[:], r.tiebreak[:],
-	}
+func (r *row) code(c *codec) {
+	side := rowSide
+	c.bytes(r.id[:])
+	c.uint8(&side)
+	c.uint32(&r.relation)
+	c.uint64(&r.tuple)
+	c.uint32(&r.topic)
+	c.uint64(&r.content)
+	c.uint64(&r.key)
+	c.int32(&r.partition)
+	c.uint8((*uint8)(&r.owns))
+	c.bool(&r.changed)
+	c.bytes(r.payload[:])
+	r.codeHistory(c)
 }
 
-func (r *record) fields() []any {
-	return []any{
-		r.id[:], recordSide, &r.partition, &r.offset, &r.topic, &r.content, &r.key, &r.at.system, &r.at.timeline, &r.at.commit, &r.at.index,
-		&r.positioned, &r.replayed, &r.repaired, &r.fullCount, &r.retried,
-	}
+// codeHistory lists the fields that tell the age, the order and the delivery of a row.
+func (r *row) codeHistory(c *codec) {
+	c.uint64(&r.xid)
+	c.uint64(&r.rank)
+	c.bytes(r.tiebreak[:])
+	c.uint16(&r.source)
+	c.uint8((*uint8)(&r.state))
+	c.int32((*int32)(&r.minute))
+	c.bool(&r.inDoubt)
+	c.bool(&r.settled)
+	c.bool(&r.mayRepeat)
 }
 
-func (s *suspect) fields() []any {
-	return []any{
-		&s.row.topic, &s.row.partition, &s.row.key, &s.missing, &s.offset, &s.row.relation, &s.row.tuple, &s.row.xid, &s.row.rank, &s.row.source,
-		&s.at.system, &s.at.timeline, &s.at.commit, &s.at.index, &s.positioned, (*uint8)(&s.row.state), &s.command, &s.retried, &s.repeat,
-		(*int32)(&s.row.minute), &s.row.inDoubt, &s.row.settled, &s.row.mayRepeat, s.row.tiebreak[:],
-	}
+func (r *record) code(c *codec) {
+	side := recordSide
+	c.bytes(r.id[:])
+	c.uint8(&side)
+	c.int32(&r.partition)
+	c.int64(&r.offset)
+	c.uint32(&r.topic)
+	c.uint64(&r.content)
+	c.uint64(&r.key)
+	r.at.code(c)
+	c.bool(&r.positioned)
+	c.bool(&r.replayed)
+	c.bool(&r.repaired)
+	c.bool(&r.fullCount)
+	c.bool(&r.retried)
 }
 
-func (f *defect) fields() []any {
-	return []any{&f.relation, &f.tuple, (*uint8)(&f.kind), &f.topic, &f.partition, &f.offset, &f.otherPartition, &f.otherOffset, &f.parts}
+func (p *position) code(c *codec) {
+	c.uint64(&p.system)
+	c.uint32(&p.timeline)
+	c.uint64(&p.commit)
+	c.uint64(&p.index)
 }
 
-// pack encodes fields into b and pads the result with zeros to width. It uses big-endian order, so that sorting the
-// bytes sorts by the fields.
-func pack(b []byte, width int, fields []any) []byte {
-	b = b[:0]
-	for _, f := range fields {
-		switch f := f.(type) {
-		case []byte:
-			b = append(b, f...)
-		case *bool:
-			b = append(b, 0)
-			if *f {
-				b[len(b)-1] = 1
-			}
-		case uint8:
-			b = append(b, f)
-		case *uint8:
-			b = append(b, *f)
-		case *uint16:
-			b = binary.BigEndian.AppendUint16(b, *f)
-		case *uint32:
-			b = binary.BigEndian.AppendUint32(b, *f)
-		case *int32:
-			b = binary.BigEndian.AppendUint32(b, uint32(*f))
-		case *uint64:
-			b = binary.BigEndian.AppendUint64(b, *f)
-		case *int64:
-			b = binary.BigEndian.AppendUint64(b, uint64(*f))
-		}
-	}
-	return append(b, make([]byte, width-len(b))...)
+func (s *suspect) code(c *codec) {
+	c.uint64(&s.row.key)
+	c.uint32(&s.row.topic)
+	c.int32(&s.row.partition)
+	c.bool(&s.missing)
+	c.int64(&s.offset)
+	c.uint32(&s.row.relation)
+	c.uint64(&s.row.tuple)
+	s.row.codeHistory(c)
+	s.at.code(c)
+	c.bool(&s.positioned)
+	c.bool(&s.command)
+	c.bool(&s.retried)
+	c.bool(&s.repeat)
 }
 
-// unpack decodes b, which pack has encoded, into fields.
-func unpack(b []byte, fields []any) {
-	for _, f := range fields {
-		switch f := f.(type) {
-		case []byte:
-			b = b[copy(f, b):]
-		case *bool:
-			*f = b[0] != 0
-			b = b[1:]
-		case uint8:
-			b = b[1:]
-		case *uint8:
-			*f = b[0]
-			b = b[1:]
-		case *uint16:
-			*f = binary.BigEndian.Uint16(b)
-			b = b[2:]
-		case *uint32:
-			*f = binary.BigEndian.Uint32(b)
-			b = b[4:]
-		case *int32:
-			*f = int32(binary.BigEndian.Uint32(b))
-			b = b[4:]
-		case *uint64:
-			*f = binary.BigEndian.Uint64(b)
-			b = b[8:]
-		case *int64:
-			*f = int64(binary.BigEndian.Uint64(b))
-			b = b[8:]
-		}
-	}
+func (f *defect) code(c *codec) {
+	c.uint32(&f.relation)
+	c.uint64(&f.tuple)
+	c.uint8((*uint8)(&f.kind))
+	c.uint32(&f.topic)
+	c.int32(&f.partition)
+	c.int64(&f.offset)
+	c.int32(&f.otherPartition)
+	c.int64(&f.otherOffset)
+	c.uint64(&f.parts)
 }
 
 // location encodes a row's tableoid and ctid as the key for looking up its mismatches. The key is unique within a
 // snapshot.
 func location(relation uint32, tuple uint64) []byte {
-	return pack(nil, locationWidth, []any{&relation, &tuple})
-}
-
-// hasher hashes with random seeds, so that nobody can prepare ids that collide.
-type hasher [2]maphash.Seed
-
-func newHasher() *hasher { return &hasher{maphash.MakeSeed(), maphash.MakeSeed()} }
-
-// identity returns the 128-bit hash of an event's topic and id.
-func (h *hasher) identity(topic string, id []byte) (v identity) {
-	for i, seed := range h {
-		binary.BigEndian.PutUint64(v[8*i:], hash(seed, []byte(topic), id))
-	}
-	return v
-}
-
-func (h *hasher) bytes(parts ...[]byte) uint64 { return hash(h[0], parts...) }
-
-// hash hashes parts with their lengths. A nil part differs from an empty one.
-func hash(seed maphash.Seed, parts ...[]byte) uint64 {
-	var h maphash.Hash
-	h.SetSeed(seed)
-	for _, part := range parts {
-		length := len(part)
-		if part == nil {
-			length = -1
-		}
-		maphash.WriteComparable(&h, length)
-		_, _ = h.Write(part) // it never fails
-	}
-	return h.Sum64()
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, relation), tuple)
 }
 
 // precedes reports whether the ranks prove that r is before other. Without slack, ties are broken as table.Rank says.

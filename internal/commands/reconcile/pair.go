@@ -49,13 +49,15 @@ type groupRow struct {
 // as unknown.
 const maxGroup = 1000
 
-func (e *group) row(r row) error {
-	if len(e.rows) == maxGroup {
-		e.without(&r, r.state)
-		return nil
+// row adds the row of an encoded entry.
+func (e *group) row(entry []byte) {
+	e.rows = append(e.rows, groupRow{row: row{parts: parts(entry[entryWidth:])}})
+	r := &e.rows[len(e.rows)-1].row
+	r.code(decoder(entry))
+	if len(e.rows) > maxGroup {
+		e.without(r, r.state)
+		e.rows = e.rows[:maxGroup]
 	}
-	e.rows = append(e.rows, groupRow{row: r})
-	return nil
 }
 
 // record pairs a record with a row of the group, or reports it as a duplicate or as different.
@@ -210,13 +212,13 @@ func (e *group) end() error {
 		return err
 	}
 	if e.fromCommand.command && len(e.rows) == 1 {
-		if err := e.add(e.suspects, suspectWidth, e.fromCommand.fields()); err != nil {
+		if err := e.addSuspect(&e.fromCommand); err != nil {
 			return err
 		}
 	}
 	switch {
 	case e.partitions == 1 && len(e.rows) == 1:
-		if err := e.add(e.suspects, suspectWidth, e.fromBridge.fields()); err != nil {
+		if err := e.addSuspect(&e.fromBridge); err != nil {
 			return err
 		}
 	case e.partitions > 0:
@@ -245,7 +247,7 @@ func (e *group) end() error {
 				t.mayRepeat = true // the record may be the row's, in a former format
 			}
 			s := suspect{row: t.row, missing: true}
-			if err := e.add(e.suspects, suspectWidth, s.fields()); err != nil {
+			if err := e.addSuspect(&s); err != nil {
 				return err
 			}
 		}

@@ -68,11 +68,7 @@ func (w *run) readTables(ctx context.Context) error {
 			return w.ignore(t)
 		}
 		oldest[t.Event.Source] = min(oldest[t.Event.Source], t.XID)
-		r, err := w.row(ctx, t, m)
-		if err != nil {
-			return err
-		}
-		return w.comparison.row(r)
+		return w.row(ctx, t, m)
 	})
 	if err != nil {
 		return err
@@ -114,25 +110,26 @@ func (w *run) checkXIDs(ctx context.Context, source int, oldest uint64) error {
 	return nil
 }
 
-// row summarizes outbox row t, whose expected record is k, for the comparison.
-func (w *run) row(ctx context.Context, t *table.Row, k *route.Message) (*row, error) {
+// row adds outbox row t, whose expected record is k, to the comparison.
+func (w *run) row(ctx context.Context, t *table.Row, k *route.Message) error {
 	number, err := w.topicNumber(ctx, k.Topic)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	for _, h := range k.Headers {
 		w.content.compareHeader(h.Key)
 	}
-	r := &row{
+	sums := w.content.hash(k)
+	r := row{
 		id:        w.content.identity(k.Topic, k.ID()),
 		source:    uint16(t.Event.Source),
 		topic:     number,
 		partition: w.partitionOf(k, len(w.comparison.topics[number].partitions)),
 		relation:  t.TableOID,
 		tuple:     t.Tuple,
-		content:   w.content.whole(k),
-		key:       w.content.key(k),
-		parts:     w.content.parts(k),
+		content:   sums.content,
+		key:       sums.key,
+		parts:     sums.parts,
 		xid:       t.XID,
 	}
 	switch w.frame.Snapshot.Order(w.queries[t.Event.Source]) {
@@ -147,23 +144,26 @@ func (w *run) row(ctx context.Context, t *table.Row, k *route.Message) (*row, er
 	}
 	decision, facts, err := w.decide(t)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	r.minute = w.see(t, decision, facts)
 	r.mayRepeat = w.mayRepeat(t, facts)
 	r.owns = w.ownershipOf(t, facts)
-	if err := w.noteChange(r, t, decision.State); err != nil {
-		return nil, err
+	if err := w.noteChange(&r, t, decision.State); err != nil {
+		return err
 	}
 	if w.comparison.topics[number].compacted {
 		var lost bool
 		decision, lost, err = w.recorded.lastValues.Rule(ctx, decision, &t.Event, k)
+		if err != nil {
+			return err
+		}
 		w.account.contradicted = w.account.contradicted || lost
 	}
 	r.state = decision.State
 	r.inDoubt = decision.InDoubt
 	r.settled = decision.Settled
-	return r, err
+	return w.comparison.row(&r)
 }
 
 // partitionOf returns the partition that a message would go to now, in a topic with so many partitions.

@@ -77,7 +77,7 @@ func (w *run) readDefective(ctx context.Context, defects *spill.Index, to *publi
 				return err
 			}
 			var f defect
-			unpack(b, f.fields())
+			f.code(decoder(b))
 			if err := w.reportDefect(ctx, to, t, m.Topic, &f); err != nil {
 				return err
 			}

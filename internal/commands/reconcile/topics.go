@@ -107,14 +107,15 @@ func (w *run) record(k *broker.Stored) error {
 		t.counts.Foreign++
 		return nil
 	}
+	sums := w.content.hash(&k.Message)
 	r := record{
 		id:        w.content.identity(k.Topic, k.ID()),
 		topic:     number,
 		partition: k.Partition,
 		offset:    k.Offset,
-		content:   w.content.whole(&k.Message),
-		key:       w.content.key(&k.Message),
-		parts:     w.content.parts(&k.Message),
+		content:   sums.content,
+		key:       sums.key,
+		parts:     sums.parts,
 		fullCount: w.fullCount(k, len(t.partitions)),
 	}
 	for _, h := range k.Headers {
@@ -128,7 +129,7 @@ func (w *run) record(k *broker.Stored) error {
 			if p, err := event.ParsePosition(string(h.Value)); err == nil {
 				r.positioned = true
 				r.at = position{
-					system:   w.content.bytes([]byte(p.SystemID)),
+					system:   w.content.text(p.SystemID),
 					timeline: p.Timeline,
 					commit:   uint64(p.CommitLSN),
 					index:    p.Index,
