@@ -3,7 +3,6 @@ package recovery
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -14,7 +13,6 @@ import (
 	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/event"
-	"github.com/walferry/walferry/internal/lib/spill"
 	"github.com/walferry/walferry/internal/lib/tally"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/route"
@@ -23,9 +21,9 @@ import (
 
 // searchResult says which candidates must be published.
 type searchResult struct {
-	// places has placeOf of each missing row. It also has the rows of open dead letters. The publisher does not send
+	// places has each missing row. It also has the rows of open dead letters. The publisher does not send
 	// those rows, but must meet them to park their keys at the right point.
-	places *spill.Table
+	places *placeSet
 
 	// toRead has the same rows, so that Postgres sorts only these for the publisher.
 	toRead table.Places
@@ -57,10 +55,19 @@ type searchResult struct {
 	writes commands.Writes
 }
 
-// add notes a row that the publisher must meet. place is a result of placeOf.
-func (r *searchResult) add(place []byte) error {
-	r.toRead.Add(binary.BigEndian.Uint32(place), binary.BigEndian.Uint64(place[4:]))
-	return r.places.Add(place)
+// add notes a row that the publisher must meet.
+func (r *searchResult) add(at place) error {
+	r.toRead.Add(at.relation(), at.tuple())
+	return r.places.add(at)
+}
+
+// addMissing notes a row that has no record, and needs one.
+func (r *searchResult) addMissing(at place, needs byte) error {
+	r.missing++
+	if needs == sendingCompacted {
+		r.inCompactedTopic = true
+	}
+	return r.add(at)
 }
 
 // search is one call of find.
@@ -112,14 +119,7 @@ func (s *search) compare(ctx context.Context) (err error) {
 	if seen.ignored > 0 {
 		s.notef("%d {row is ignored, because its topic matches|rows are ignored, because their topics match} ignore.topics", seen.ignored)
 	}
-	err = s.join.unpaired(func(place []byte, needs byte) error {
-		s.result.missing++
-		if needs == sendingCompacted {
-			s.result.inCompactedTopic = true
-		}
-		return s.result.add(place)
-	})
-	if err != nil {
+	if err := s.join.unpaired(s.result.addMissing); err != nil {
 		return err
 	}
 	if s.reader != nil {
@@ -188,8 +188,7 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 		switch {
 		case !decision.Publishes(false): // it is not in doubt
 		case publish.Diverts(sources[row.Event.Source], broken.Kind):
-			// No record has the zero digest, so the row reaches the publisher, which makes the dead letter.
-			return s.join.row(delivery.Digest{}, table.Rank{}, placeOf(row), sending)
+			return s.result.addMissing(placeOf(row), sending) // the publisher makes the dead letter
 		case s.rows.plan.transaction != nil:
 			s.result.lost++
 			if s.result.lost <= maxNamedRows {
@@ -218,34 +217,62 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 // maxNamedRows is how many unpublishable rows are listed individually. Further rows are only counted.
 const maxNamedRows = 100
 
-// addCandidate adds a row with its message to the join. It also adds a row that needs no record, so that the record of
-// this row cannot count for another row with the same content.
+// addCandidate adds a row with its message to the join, unless its topic is empty. It also adds a row that needs no
+// record, so that the record of this row cannot count for another row with the same content.
 func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m *route.Message, decision delivery.RepairDecision) error {
 	t, err := s.topic(ctx, m.Topic)
 	if err != nil {
 		return err
 	}
-	rank := table.RankOf(row)
 	needs := byte(sending)
+	byName := false
 	switch {
 	case !decision.Publishes(t.complete):
 		needs = nothing
 	case !decision.InDoubt && s.ownsOtherValue(row):
 		// The row is recorded as delivered, perhaps in the format of another configuration. So it is sent again only if
 		// no record has its key and id, whatever the value is.
-		needs = nothing
-		if err := s.join.row(delivery.Named(m), rank, placeOf(row), sending); err != nil {
-			return err
-		}
-		seen.byName = true
+		byName = true
 	case t.Compacted && !t.Assumed:
 		needs = sendingCompacted
 	}
-	if needs != nothing {
+	if needs != nothing && !byName {
 		s.result.writes.To(m.Topic)
 	}
+	if err := s.noteRow(ctx, t); err != nil {
+		return err
+	}
+	switch {
+	case t.empty && needs == nothing:
+		return nil
+	case t.empty:
+		return s.result.addMissing(placeOf(row), needs)
+	case byName:
+		if err := s.join.row(delivery.Named(m), table.RankOf(row), placeOf(row), needs); err != nil {
+			return err
+		}
+		seen.byName = true
+		needs = nothing
+	}
 	seen.mayShareID = seen.mayShareID || !row.HasUUID()
-	return s.join.row(s.namer.Identity(m), rank, placeOf(row), needs)
+	return s.join.row(s.namer.Identity(m), table.RankOf(row), placeOf(row), needs)
+}
+
+// manyRows is the number of rows whose join costs about as much as a look into their topic.
+const manyRows = 5000
+
+// noteRow counts a candidate of a topic. Once there are many, it finds out whether the topic is empty.
+func (s *search) noteRow(ctx context.Context, t *topic) error {
+	t.rows++
+	if t.empty || t.rows != manyRows {
+		return nil
+	}
+	err := s.reader.Read(ctx, broker.Range{Topics: []string{t.name}}, func(*broker.Stored) error { return errFound })
+	if errors.Is(err, errFound) {
+		return nil
+	}
+	t.empty = err == nil
+	return err
 }
 
 // readOlderRows adds the rows from before the bound to the join. Such a row may have the id, key and value of a
@@ -430,15 +457,21 @@ type topic struct {
 	// complete says that the topic has every record that it was given. A row without a record is then missing, even if
 	// it is recorded as delivered.
 	complete bool
+
+	// empty says that the topic is known to have no record that can be read, so its rows need no join.
+	empty bool
+
+	// rows counts the candidates that go to the topic.
+	rows int64
 }
 
-// topic describes a topic, and remembers it in s.topics. It returns the zero topic if the broker cannot be read back.
+// topic describes a topic, and remembers it in s.topics. It returns an empty topic if the broker cannot be read back.
 func (s *search) topic(ctx context.Context, name string) (*topic, error) {
 	if known := s.topics[name]; known != nil {
 		return known, nil
 	}
 	if s.reader == nil {
-		return &topic{}, nil
+		return &topic{empty: true}, nil
 	}
 	described, err := s.reader.Describe(ctx, name)
 	if err != nil {
@@ -450,7 +483,7 @@ func (s *search) topic(ctx context.Context, name string) (*topic, error) {
 			return known, nil
 		}
 	}
-	t := &topic{Topic: described, name: name, complete: !described.Compacted}
+	t := &topic{Topic: described, name: name, complete: !described.Compacted, empty: described.Partitions == 0}
 	if t.Partitions > 0 {
 		starts, err := s.reader.Starts(ctx, []string{name})
 		if err != nil {

@@ -18,7 +18,6 @@ import (
 // So the records of an event sort before its rows, and the rows sort in the order of their tables.
 const (
 	identityBytes = len(delivery.Digest{})
-	placeBytes    = 4 + 8 // the size of a row's tableoid and ctid
 	entryBytes    = identityBytes + 1 + len(table.Rank{}) + placeBytes + 1
 	// sorterMemory is the memory budget, in bytes, of the external sort.
 	sorterMemory = 4 << 20
@@ -60,34 +59,27 @@ func (j join) record(id delivery.Digest, side byte, write string) error {
 		return nil
 	}
 	sum := sha256.Sum256([]byte(write))
-	entry := append(id[:], side)
-	entry = append(entry, sum[:]...)
-	entry = append(entry, make([]byte, entryBytes-len(entry))...)
-	return j.Add(entry)
+	var entry [entryBytes]byte
+	copy(entry[:], id[:])
+	entry[identityBytes] = side
+	copy(entry[identityBytes+1:], sum[:]) // most of the hash fits
+	return j.Add(entry[:])
 }
 
-func (j join) row(id delivery.Digest, rank table.Rank, place []byte, needs byte) error {
+func (j join) row(id delivery.Digest, rank table.Rank, at place, needs byte) error {
 	index, mask := bitOf(id)
 	j.hasRow[index] |= mask
-	entry := append(id[:], rowSide)
+	entry := append(make([]byte, 0, entryBytes), id[:]...)
+	entry = append(entry, rowSide)
 	entry = append(entry, rank[:]...)
-	entry = append(entry, place...)
+	entry = append(entry, at[:]...)
 	entry = append(entry, needs)
 	return j.Add(entry)
 }
 
-// newPlaces returns an empty set of the results of placeOf.
-func newPlaces() *spill.Table { return spill.NewTable(placeBytes, placeBytes) }
-
-// placeOf names a row within a snapshot. Its ordinal would not do: rows are sorted by cmin, which a concurrent DELETE
-// overwrites.
-func placeOf(row *table.Row) []byte {
-	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, row.TableOID), row.Tuple)
-}
-
 // unpaired visits the rows that have no record, and need one. If several rows are alike, each needs a write of its own,
 // and the oldest rows are paired first.
-func (j join) unpaired(visit func(place []byte, needs byte) error) error {
+func (j join) unpaired(visit func(at place, needs byte) error) error {
 	last := make([]byte, entryBytes)
 	writes := 0 // the writes of the current identity that have a record, and are not paired with a row yet
 	for entry, err := range j.Sorted() {
@@ -109,8 +101,8 @@ func (j join) unpaired(visit func(place []byte, needs byte) error) error {
 		case writes > 0:
 			writes--
 		case needs != nothing:
-			place := entry[entryBytes-1-placeBytes:][:placeBytes]
-			if err := visit(place, needs); err != nil {
+			at := place(entry[entryBytes-1-placeBytes:])
+			if err := visit(at, needs); err != nil {
 				return err
 			}
 		}

@@ -36,19 +36,19 @@ func TestJoin(t *testing.T) {
 		var err error
 		for n := range 5000 {
 			c, id := cases[n%len(cases)], delivery.Digest{byte(n), byte(n >> 8)}
-			place := func(row int) []byte { return fmt.Appendf(nil, "%10d/%d", n, row) }
+			name := func(row int) string { return fmt.Sprintf("%8d/%d", n, row) }
 			for i, needs := range c.rows {
-				err = errors.Join(err, j.row(id, table.Rank{byte(i)}, place(i), needs))
+				err = errors.Join(err, j.row(id, table.Rank{byte(i)}, place([]byte(name(i))), needs))
 			}
 			for _, r := range c.records {
 				err = errors.Join(err, j.record(id, r.side, r.write))
 			}
 			for _, row := range c.want {
-				want = append(want, string(place(row)))
+				want = append(want, name(row))
 			}
 		}
-		err = errors.Join(err, j.unpaired(func(place []byte, _ byte) error {
-			got = append(got, string(place))
+		err = errors.Join(err, j.unpaired(func(at place, _ byte) error {
+			got = append(got, string(at[:]))
 			return nil
 		}), j.Close())
 		slices.Sort(got)

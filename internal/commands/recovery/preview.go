@@ -24,6 +24,8 @@ type Forecast struct {
 	Unbounded bool
 	// Exact says that only rows since the checkpoint would be published, and that no topic has them or is known to have lost them.
 	Exact bool
+	// Uncounted says that no row was compared, so that Rows, Twice and Exact are not known.
+	Uncounted bool
 	// Losses may also be set beside an error.
 	Losses Losses
 }
@@ -31,6 +33,16 @@ type Forecast struct {
 // Preview is a dry run that also works while the publication or a table is missing, or the slot cannot be read. With
 // o.DryRun, it reports its steps, and checks the permissions unless something is missing.
 func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, error) {
+	return preview(ctx, o, damage, true)
+}
+
+// PreviewUncounted is Preview, but reads no payload and no topic. Options.Found later gets the count.
+func PreviewUncounted(ctx context.Context, o Options, damage *source.Damage) (Forecast, error) {
+	o.Bounded = true
+	return preview(ctx, o, damage, false)
+}
+
+func preview(ctx context.Context, o Options, damage *source.Damage, counts bool) (Forecast, error) {
 	if o.DB.Store == nil {
 		return Forecast{}, state.ErrNone
 	}
@@ -89,24 +101,35 @@ func Preview(ctx context.Context, o Options, damage *source.Damage) (Forecast, e
 	if err := r.planner.checkFormer(ctx, pg, p, snapshot); err != nil {
 		return Forecast{}, err
 	}
+	if !counts && !p.bound.selectsAll() {
+		return Forecast{Uncounted: true, Losses: losses}, nil
+	}
 	out, err := r.sender.publishMissing(ctx, pg, p, snapshot)
+	if !counts && errors.Is(err, ErrUnbounded) {
+		return Forecast{Uncounted: true, Unbounded: true, Losses: losses}, nil
+	}
 	if err == nil && verbose {
 		err = r.checkWrites(ctx, pg, out.writes)
 	}
-	_, readsBack := r.DB.Broker.(broker.Readable)
-	brokerHasLostRows := out.report.Lost > 0 || out.streakRefuted
-	_, nextXID, _ := table.SnapshotLimits(snapshot.XIDs)
-	hasWrappedAround := nextXID > math.MaxUint32
-	found := Forecast{
-		Rows:      out.report.Missing,
-		Twice:     out.slot.twice,
-		Unbounded: p.bound.selectsAll() && out.report.Candidates > 0,
-		Exact:     readsBack && !p.bound.selectsAll() && !brokerHasLostRows && !hasWrappedAround,
-		Losses:    losses,
-	}
+	found := r.forecast(p, snapshot, out)
+	found.Losses = losses
 	slotIsUnread := damage.HasSlot && d.lost == nil && !p.keepsSlot()
 	if slotIsUnread {
 		found.Twice = found.Rows
 	}
 	return found, err
+}
+
+// forecast returns what a comparison has found, without the losses.
+func (r *request) forecast(p plan, snapshot *table.Snapshot, out outcome) Forecast {
+	_, readsBack := r.DB.Broker.(broker.Readable)
+	brokerHasLostRows := out.report.Lost > 0 || out.streakRefuted
+	_, nextXID, _ := table.SnapshotLimits(snapshot.XIDs)
+	hasWrappedAround := nextXID > math.MaxUint32
+	return Forecast{
+		Rows:      out.report.Missing,
+		Twice:     out.slot.twice,
+		Unbounded: p.bound.selectsAll() && out.report.Candidates > 0,
+		Exact:     readsBack && !p.bound.selectsAll() && !brokerHasLostRows && !hasWrappedAround,
+	}
 }

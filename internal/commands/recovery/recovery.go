@@ -52,9 +52,9 @@ type Options struct {
 	// Bounded makes it an ErrUnbounded if there are rows, and the checkpoint
 	// does not tell which of them were published.
 	Bounded bool
-	// Counted, if not nil, is the number of rows that the user expects. If more
-	// are missing, the recovery says so first.
-	Counted *int64
+	// Found, if not nil, is called with the result of the comparison, before
+	// any row is published.
+	Found func(Forecast)
 	// AckTimeout is how long the broker may acknowledge no row; 0 means
 	// publish.Timeout.
 	AckTimeout time.Duration

@@ -135,7 +135,7 @@ func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapsho
 	if err != nil {
 		return out, err
 	}
-	defer found.places.Close()
+	defer found.places.close()
 	if found.inCompactedTopic && s.mayDrainFirst(p) {
 		return out, errDrainFirst
 	}
@@ -149,13 +149,13 @@ func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapsho
 	if err != nil {
 		return out, err
 	}
-	defer left.Close()
+	defer left.close()
 	if s.DryRun {
 		return out, nil
 	}
 
-	if s.Counted != nil && out.report.Missing > *s.Counted {
-		s.tell("%d {row is|rows are} missing by now, including those that were written since the count", out.report.Missing)
+	if s.Found != nil {
+		s.Found(s.forecast(p, snapshot, out))
 	}
 	s.backfiller.warnOfRepeats(p, out.report.Missing)
 	acked, err := s.publish(ctx, pg.server, c, found, left, out.report.Missing)
@@ -232,11 +232,11 @@ func (s sender) find(ctx context.Context, rows *candidates) (searchResult, error
 		router:  route.New(s.DB.RouteConfig()),
 		reader:  reader,
 		topics:  map[string]*topic{},
-		result:  searchResult{places: newPlaces(), readBack: reader != nil},
+		result:  searchResult{places: newPlaceSet(), readBack: reader != nil},
 	}
 	defer func() { _ = one.join.Close() }() // it holds only temporary data
 	if err = one.compare(ctx); err != nil {
-		one.result.places.Close()
+		one.result.places.close()
 	}
 	return one.result, err
 }
@@ -244,11 +244,11 @@ func (s sender) find(ctx context.Context, rows *candidates) (searchResult, error
 // leaveToSlot returns the places of the missing rows that the kept slot will
 // send, and that no other missing row must follow. Unless it fails, the caller
 // must close left.
-func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResult) (left *spill.Table, share slotShare, err error) {
-	left = newPlaces()
+func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResult) (left *placeSet, share slotShare, err error) {
+	left = newPlaceSet()
 	defer func() {
 		if err != nil {
-			left.Close()
+			left.close()
 		}
 	}()
 	if !c.plan.keepsSlot() || found.missing == 0 {
@@ -272,7 +272,7 @@ func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResu
 	}
 	var candidatesInSlot int64
 	err = c.snapshot.ReadAll(ctx, queries, func(row *table.Row, _ *table.RowError) error {
-		entry, findErr := found.places.First(placeOf(row))
+		missing, findErr := found.places.has(row)
 		known, evidenceErr := c.evidence.Row(row)
 		idInSlot, inSlot, slotErr := slot.has(row)
 		if err := cmp.Or(findErr, evidenceErr, slotErr); err != nil {
@@ -281,22 +281,21 @@ func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResu
 		if inSlot {
 			candidatesInSlot++
 		}
-		missing := entry != nil
 		switch {
 		case known.Withheld():
 		case !missing && !inSlot:
 		case missing && inSlot:
 			share.rows++
 			share.lowestXID = min(cmp.Or(share.lowestXID, row.XID), row.XID)
-			return left.Add(placeOf(row))
+			return left.add(placeOf(row))
 		case idInSlot || c.plan.publicationChanged:
 			// This row is in its topic before the slot sends anything, and may
 			// be later than the rows that were left so far. So the recovery
 			// publishes those rows too. Any other missing row is from before
 			// the slot's position, and may come first.
 			share = slotShare{twice: share.twice + share.rows}
-			left.Close()
-			left = newPlaces()
+			left.close()
+			left = newPlaceSet()
 		}
 		return nil
 	})
@@ -339,7 +338,7 @@ func (a *acknowledged) add(s Sent) {
 // see the records immediately. If the process is killed, the next run finds
 // them in the topics.
 func (s sender) publish(ctx context.Context, server replication.Server, c *candidates, found searchResult,
-	leftToSlot *spill.Table, total int64,
+	leftToSlot *placeSet, total int64,
 ) (*acknowledged, error) {
 	acked := &acknowledged{byTopic: map[string]int64{}}
 	if total == 0 {
@@ -373,10 +372,10 @@ func (s sender) publish(ctx context.Context, server replication.Server, c *candi
 	}
 	sent, err := rowSender.Send(ctx, func(ctx context.Context, out *publish.Command) error {
 		return c.snapshot.ReadAll(ctx, found.toRead.Narrow(c.queries), func(row *table.Row, broken *table.RowError) error {
-			if missing, err := found.places.First(placeOf(row)); missing == nil {
+			if missing, err := found.places.has(row); !missing {
 				return err
 			}
-			if left, err := leftToSlot.First(placeOf(row)); left != nil || err != nil {
+			if left, err := leftToSlot.has(row); left || err != nil {
 				return err
 			}
 			if err := c.countPublished(row); err != nil {
@@ -439,9 +438,9 @@ func (c *candidates) missingOrInSlot(ctx context.Context, found searchResult, sl
 	}
 	var places table.Places
 	err := c.snapshot.ReadAll(ctx, table.Unsorted(c.queries), func(row *table.Row, _ *table.RowError) error {
-		missing, findErr := found.places.First(placeOf(row))
+		missing, findErr := found.places.has(row)
 		_, inSlot, slotErr := slot.has(row)
-		if missing != nil || inSlot {
+		if missing || inSlot {
 			places.Add(row.TableOID, row.Tuple)
 		}
 		return cmp.Or(findErr, slotErr)

@@ -172,7 +172,14 @@ func (r *restorer) restoreSlot(ctx context.Context) (int64, error) {
 		}
 	}
 	o := r.Options
-	o.Counted = &f.rows
+	o.Found = func(found recovery.Forecast) {
+		switch {
+		case f.uncounted:
+			r.announce(counted(found), choice)
+		case found.Rows > f.rows:
+			r.Say(plural.Sprintf("%d {row is|rows are} missing by now, including those that were written since the count", found.Rows))
+		}
+	}
 	o.Bounded = !f.unbounded // the user has not agreed to a recovery of all rows unless the forecast said so
 	report, err := r.recoverSlot(ctx, o, choice)
 	if report == nil {
@@ -290,6 +297,17 @@ func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
 	if err != nil {
 		return choice, err
 	}
+	if !f.uncounted {
+		r.announce(f, choice)
+	}
+	if r.DryRun {
+		return choice, nil
+	}
+	return choice, r.Agree()
+}
+
+// announce says what will be published.
+func (r *restorer) announce(f forecast, choice Choice) {
 	unpublished := r.damage.Unpublished
 	if len(unpublished) > 0 {
 		r.Say("the slot does not send the present rows of " + finding.Some(unpublished) + ": a second repair publishes those that are missing, once walferry runs")
@@ -316,16 +334,12 @@ func (r *restorer) ask(ctx context.Context, f forecast) (Choice, error) {
 		r.Say(recovery.Duplicates)
 		r.Say(resend.PresentContent)
 	}
-	if r.DryRun {
-		return choice, nil
-	}
-	return choice, r.Agree()
 }
 
 // choose asks only if a table without a record has rows, and some would be published. A choice that was given in
 // advance also counts for tables with a record.
 func (r *restorer) choose(ctx context.Context, f forecast) (Choice, error) {
-	if !f.unbounded {
+	if !f.unbounded || f.uncounted {
 		return Undecided, nil
 	}
 	unrecorded, err := setup.WithRows(ctx, r.DB, f.unrecorded)
@@ -404,6 +418,9 @@ type forecast struct {
 	// be counted.
 	rows int64
 
+	// uncounted says that no decision depends on the count, so the recovery's own comparison makes it.
+	uncounted bool
+
 	// twice is how many of these rows the slot also sends, at most.
 	twice int64
 
@@ -426,18 +443,47 @@ type forecast struct {
 	losses recovery.Losses
 }
 
-// countForSlot counts the rows that the recovery would publish.
-func (r *restorer) countForSlot(ctx context.Context) (f forecast, _ error) {
-	d := r.damage
-	if d.Continues && !d.Gap {
-		return f, nil
+// counted returns the part of a forecast that a comparison gives.
+func counted(found recovery.Forecast) forecast {
+	return forecast{
+		rows:      found.Rows,
+		uncounted: found.Uncounted,
+		twice:     found.Twice,
+		exact:     found.Exact,
+		amount:    countIfAny("%d row{|s}", found.Rows),
 	}
-	found, err := recovery.Preview(ctx, r.Options, d)
+}
+
+// countForSlot counts the rows that the recovery would publish, if a decision depends on that.
+func (r *restorer) countForSlot(ctx context.Context) (forecast, error) {
+	if r.damage.Continues && !r.damage.Gap {
+		return forecast{}, nil
+	}
+	isAgreed := !r.Asks && !r.DryRun && !r.Unattended
+	if isAgreed {
+		f, err := r.preview(ctx, recovery.PreviewUncounted)
+		givesUpRows := f.unbounded && r.Choice == NoBackfill
+		mayNeedChoice := len(f.unrecorded) > 0 && r.Choice == Undecided
+		needsCount := f.uncounted && (givesUpRows || mayNeedChoice)
+		if err != nil || !needsCount {
+			return f, err
+		}
+	}
+	return r.preview(ctx, recovery.Preview)
+}
+
+// previewer is recovery.Preview or recovery.PreviewUncounted.
+type previewer func(context.Context, recovery.Options, *source.Damage) (recovery.Forecast, error)
+
+// preview returns the forecast for a slot. If look fails, that may be only an upper limit.
+func (r *restorer) preview(ctx context.Context, look previewer) (f forecast, _ error) {
+	d := r.damage
+	found, err := look(ctx, r.Options, d)
 	mustRestoreFirst := d.Unbounded || wal.IsMissing(d.Cause)
 	failsDryRun := r.DryRun && !mustRestoreFirst
 	switch {
 	case err == nil:
-		f = forecast{rows: found.Rows, twice: found.Twice, exact: found.Exact, amount: countIfAny("%d row{|s}", found.Rows)}
+		f = counted(found)
 	case ctx.Err() != nil, failsDryRun, errors.Is(err, table.ErrGaveWay), errors.Is(err, hint.ErrTooFewSlots):
 		return f, r.explain(err)
 	default: // the restoration may remove the cause, such as a missing right. If not, the recovery fails with it

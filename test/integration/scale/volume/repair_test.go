@@ -83,7 +83,7 @@ func (s shop) expectNoTemporaryFiles(job func()) {
 	}
 }
 
-func TestRepairOfALostSlotScansOnceInEachSnapshot(t *testing.T) {
+func TestRepairOfALostSlotScansOnce(t *testing.T) {
 	t.Parallel()
 	for name, sql := range map[string]string{"plain": shopTable, "partitioned": shopTable + shopPartitions} {
 		t.Run(name, func(t *testing.T) {
@@ -96,8 +96,8 @@ func TestRepairOfALostSlotScansOnceInEachSnapshot(t *testing.T) {
 			s.Exec(insertMissed)
 			got := costOf(s.Site, func() { s.Do(0, "repair --yes", "100 rows will be published", "published 100 rows") })
 			t.Logf("%+v", got)
-			if limit := int64(2.2 * deliveredRows); got.rows > limit || got.tempBytes > 0 {
-				t.Errorf("got %+v, want at most %d rows for the preview and the repair, and no temporary files", got, limit)
+			if limit := int64(1.2 * deliveredRows); got.rows > limit || got.tempBytes > 0 {
+				t.Errorf("got %+v, want at most %d rows, and no temporary files", got, limit)
 			}
 			s.expectMissed()
 		})
