@@ -36,6 +36,13 @@ func newBusyShop(t *testing.T, bounds []time.Time, keys site.Keys) shop {
 }
 
 func newBusyShopOn(t *testing.T, pg *servers.PG, bounds []time.Time, keys site.Keys) shop {
+	s := newShopWithTable(t, pg, bounds)
+	s.SetUp(withAudit, site.Keys{Table: "order_column: walferry_order"}, keys)
+	return s
+}
+
+// newShopWithTable is newBusyShopOn before its set-up.
+func newShopWithTable(t *testing.T, pg *servers.PG, bounds []time.Time) shop {
 	on := site.On(t, pg)
 	s := shop{&site.Deployment{Site: on, Source: site.WAL, Broker: brokers.WithLZ4(brokers.Kafka(on))}}
 	sql := shopTable
@@ -47,7 +54,6 @@ func newBusyShopOn(t *testing.T, pg *servers.PG, bounds []time.Time, keys site.K
 			i, bounds[i-1].UnixMilli(), 0, bounds[i].UnixMilli(), 0)
 	}
 	s.Exec(sql)
-	s.SetUp(withAudit, site.Keys{Table: "order_column: walferry_order"}, keys)
 	return s
 }
 
