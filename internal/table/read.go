@@ -237,7 +237,7 @@ func (s *Snapshot) failed(ctx context.Context, q Query, err error) error {
 		return &hint.ContactError{ // a recovery that nobody attends goes on trying
 			Err:    pgErr,
 			Reason: fmt.Sprintf("read table %s: %v", name, pgErr),
-			Hint: fmt.Sprintf("Postgres sorts about 64 bytes for each row, and more with several outbox tables. If its disk has that room, "+
+			Hint: fmt.Sprintf("Postgres usually sorts up to 64 bytes for each row (docs/reference/limits.md). If its disk has that room, "+
 				"let a superuser run ALTER ROLE %s IN DATABASE %s SET temp_file_limit = 'SIZE', and try again",
 				pg.QuoteIdentifier(s.role()), pg.QuoteIdentifier(cmp.Or(s.conn.Config().Database, s.role()))),
 		}
