@@ -4,14 +4,15 @@ import "slices"
 
 // expand returns the value of a JSON text, and the schema that Debezium derives from it. keepNulls keeps the members that are null. If
 // Debezium can derive no schema, or the value does not fit it, the schema is nil. Both are valid until in is reset.
-func expand(in *scratch, b []byte, keepNulls bool) (*schema, value) {
-	v, ok := parse(&in.values, b)
+// asText is string(b), which each caller has already.
+func expand(in *scratch, b []byte, asText string, keepNulls bool) (*schema, value) {
+	v, ok := parse(in, b, asText)
 	if !ok {
 		return nil, v
 	}
 	e := expansion{scratch: in, keepNulls: keepNulls}
 	s := e.infer(&v)
-	if s == nil || e.failed || !e.fit(s, &v) {
+	if s == nil || e.failed || e.mayDiffer && !e.fit(s, &v) {
 		return nil, v
 	}
 	arrange(s, &v)
@@ -21,6 +22,7 @@ func expand(in *scratch, b []byte, keepNulls bool) (*schema, value) {
 type expansion struct {
 	*scratch
 	keepNulls, failed bool
+	mayDiffer         bool // an element of an array may have another schema than the first
 }
 
 // scalars are schemas that all payloads share, so they must not be changed.
@@ -61,8 +63,13 @@ func (e *expansion) element(items []value) *schema {
 		return &schema{}
 	}
 	differ := false
-	for i := first + 1; i < len(items) && s.kind == object; i++ {
-		if items[i].kind == object && !same(s, e.infer(&items[i])) {
+	for i := first + 1; i < len(items); i++ {
+		switch item := &items[i]; {
+		case item.kind == null:
+		case item.kind != s.kind, item.kind == array:
+			e.mayDiffer = true
+		case item.kind == object && !same(s, e.infer(item)):
+			e.mayDiffer = true
 			differ = true
 		}
 	}
@@ -73,7 +80,7 @@ func (e *expansion) element(items []value) *schema {
 }
 
 func same(a, b *schema) bool {
-	return a.kind == b.kind && a.required == b.required && (a.kind != array || same(a.items, b.items)) &&
+	return a == b || a.kind == b.kind && a.required == b.required && (a.kind != array || same(a.items, b.items)) &&
 		slices.EqualFunc(a.fields, b.fields, func(a, b field) bool { return a.name == b.name && same(a.schema, b.schema) })
 }
 
@@ -91,10 +98,15 @@ func (e *expansion) fit(s *schema, v *value) bool {
 	if s.kind != v.kind {
 		return false
 	}
+	next := 0
 	for i := range v.items {
-		item, of := &v.items[i], s.items
+		item := &v.items[i]
+		of := s.items
 		if v.kind == object {
-			if of = s.field(item.name); of == nil && e.infer(item) != nil {
+			if place := s.place(item.name, next); place >= 0 {
+				of = s.fields[place].schema
+				next = place + 1
+			} else if e.infer(item) != nil {
 				of = item.inferred
 				s.add(item.name, of)
 			}
@@ -108,18 +120,33 @@ func (e *expansion) fit(s *schema, v *value) bool {
 
 // arrange puts the members of all objects in v into the order of their schema's fields, and removes those that have no field.
 func arrange(s *schema, v *value) {
-	if v.kind == object {
-		v.items = slices.DeleteFunc(v.items, func(member value) bool {
-			of := s.field(member.name)
-			return of == nil || of.kind != member.kind
-		})
-		slices.SortFunc(v.items, func(a, b value) int { return s.place(a.name) - s.place(b.name) })
-	}
-	for i := range v.items {
-		if v.kind == object {
-			arrange(s.field(v.items[i].name), &v.items[i])
-		} else {
+	if v.kind == array {
+		for i := range v.items {
 			arrange(s.items, &v.items[i])
 		}
+		return
+	}
+	kept := 0
+	next := 0
+	isSorted := true
+	for i := range v.items {
+		member := &v.items[i]
+		place := s.place(member.name, next)
+		if place < 0 || s.fields[place].kind != member.kind {
+			continue
+		}
+		isSorted = isSorted && place >= next
+		next = place + 1
+		if len(member.items) > 0 {
+			arrange(s.fields[place].schema, member)
+		}
+		if kept < i {
+			v.items[kept] = *member
+		}
+		kept++
+	}
+	v.items = v.items[:kept]
+	if !isSorted {
+		slices.SortFunc(v.items, func(a, b value) int { return s.place(a.name, 0) - s.place(b.name, 0) })
 	}
 }

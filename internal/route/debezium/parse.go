@@ -1,9 +1,6 @@
 package debezium
 
 import (
-	"bytes"
-	"encoding/json"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf16"
@@ -15,143 +12,223 @@ import (
 // maxDepth is how deep the arrays and objects of an expanded payload may be nested.
 const maxDepth = 1000
 
-// parse reads the first JSON value of b, and ignores the rest. It fails if that value is invalid, too deep, or has a whole number of more
-// than 64 bits. It does not decode with encoding/json, which would lose the order of members and halves of surrogate pairs.
-func parse(values *arena[value], b []byte) (value, bool) {
-	if !jsonscan.Valid(b) && json.NewDecoder(bytes.NewReader(b)).Decode(new(json.RawMessage)) != nil {
-		return value{}, false
-	}
-	p := parser{rest: string(b), values: values}
-	v := p.value(0)
-	return v, !p.failed
+// parse reads the first JSON value of b, and ignores the rest. It fails if that value is invalid,
+// too deep, or has a whole number of more than 64 bits. It does not decode with encoding/json, which
+// would lose the order of members and halves of surrogate pairs.
+func parse(in *scratch, b []byte, asText string) (value, bool) {
+	p := parser{scratch: in, b: b, source: asText}
+	ok := p.item(array, 0)
+	v := in.open[0]
+	in.close(0)
+	return v, ok
 }
 
-// parser reads JSON that is known to be valid.
+// parser checks JSON while it reads it. Its methods report whether they have succeeded.
 type parser struct {
-	rest   string
-	values *arena[value]
-	failed bool
+	*scratch
+	b      []byte
+	source string // the same as b, of which names and texts are parts
+	at     int
 }
 
-// next skips spaces and separators, and returns the first byte of the next token.
+// next skips white space, and returns the first byte of the next token.
 func (p *parser) next() byte {
-	for p.rest[0] <= ' ' || p.rest[0] == ',' || p.rest[0] == ':' {
-		p.rest = p.rest[1:]
+	if c := jsonscan.At(p.b, p.at); c > ' ' {
+		return c
 	}
-	return p.rest[0]
+	p.at = jsonscan.SkipSpace(p.b, p.at)
+	return jsonscan.At(p.b, p.at)
 }
 
-func (p *parser) take(n int) (taken string) {
-	taken, p.rest = p.rest[:n], p.rest[n:]
-	return taken
+// skip takes the next token if it is c.
+func (p *parser) skip(c byte) bool {
+	if p.next() != c {
+		return false
+	}
+	p.at++
+	return true
 }
 
-func (p *parser) value(depth int) value {
-	switch p.next() {
+// item reads an element of an array or a member of an object, and appends it to p.open.
+func (p *parser) item(in kind, depth int) (ok bool) {
+	p.open = append(p.open, value{})
+	v := &p.open[len(p.open)-1]
+	if in == object && !p.name(v) {
+		return false
+	}
+	first := p.next()
+	switch first {
 	case '{':
 		return p.container(object, '}', depth+1)
 	case '[':
 		return p.container(array, ']', depth+1)
 	case '"':
-		return value{kind: text, text: p.text()}
-	case 't':
-		return value{kind: boolean, text: p.take(4)}
-	case 'f':
-		return value{kind: boolean, text: p.take(5)}
+		v.kind = text
+		v.text, ok = p.text()
+		return ok
+	}
+	end := jsonscan.SkipValue(p.b, p.at)
+	if end == jsonscan.Invalid {
+		return false
+	}
+	v.text = p.source[p.at:end]
+	p.at = end
+	switch first {
 	case 'n':
-		return value{text: p.take(4)}
+		v.kind = null
+	case 't', 'f':
+		v.kind = boolean
+	default:
+		return v.asNumber()
 	}
-	length, whole := 1, true
-	for ; length < len(p.rest) && strings.IndexByte("0123456789+-.eE", p.rest[length]) >= 0; length++ {
-		whole = whole && p.rest[length]-'0' <= 9
+	return true
+}
+
+// asNumber converts a value whose text is a valid number of JSON.
+func (v *value) asNumber() (ok bool) {
+	const alwaysInteger = 9 // digits
+	for i := 1; i < len(v.text); i++ {
+		if isDigit := v.text[i]-'0' <= 9; !isDigit {
+			v.kind = double
+			v.text = javaDouble(v.text, i)
+			return true
+		}
 	}
-	number := p.take(length)
-	if !whole {
-		number, _ = javaFloat(number, 64)
-		return value{kind: double, text: number}
+	v.kind = integer
+	if v.text == "-0" {
+		v.text = "0"
 	}
-	n, err := strconv.ParseInt(number, 10, 64)
-	p.failed = p.failed || err != nil
+	if len(v.text) <= alwaysInteger {
+		return true
+	}
+	n, err := strconv.ParseInt(v.text, 10, 64)
 	if n != int64(int32(n)) {
-		return value{kind: long, text: number}
+		v.kind = long
 	}
-	if n == 0 {
-		number = "0" // not -0
-	}
-	return value{kind: integer, text: number}
+	return err == nil
 }
 
-// container reads an array or an object. Of members with the same name, the first gives the place and the last the value.
-func (p *parser) container(k kind, end byte, depth int) value {
-	var places map[string]int // nil while there are few members
-	var room [few]value
-	items := room[:0]
-	p.failed = p.failed || depth > maxDepth
-	for p.take(1); !p.failed; {
-		if p.next() == end {
-			p.take(1)
-			break
-		}
-		if k == array {
-			items = append(items, p.value(depth))
-			continue
-		}
-		name := p.text()
-		i, again := places[name]
-		if places == nil {
-			i = slices.IndexFunc(items, func(v value) bool { return v.name == name })
-			again = i >= 0
-		}
-		if !again {
-			i, items = len(items), append(items, value{})
-		}
-		items[i] = p.value(depth)
-		items[i].name = name
-		if places == nil && len(items) > few {
-			places = map[string]int{}
-		}
-		for places != nil && len(places) < len(items) {
-			n := len(places)
-			places[items[n].name] = n
-		}
+// javaDouble is javaFloat for a number of JSON, whose whole part ends at point. A double keeps 15
+// digits, so a short number without an exponent only loses its last zeros.
+func javaDouble(number string, point int) string {
+	isShort := len(number) <= 15 && point <= 7
+	isTiny := strings.HasPrefix(number[point-1:], "0.000")
+	hasExponent := strings.ContainsFunc(number[point:], func(r rune) bool { return r > '9' })
+	if !isShort || isTiny || hasExponent {
+		number, _ = javaFloat(number, 64)
+		return number
 	}
-	return value{kind: k, items: append(p.values.take(len(items))[:0], items...)}
+	return number[:max(point+2, len(strings.TrimRight(number, "0")))]
 }
 
-func (p *parser) text() string {
-	p.take(1)
-	if plain := p.rest[:strings.IndexByte(p.rest, '"')]; strings.IndexByte(plain, '\\') < 0 {
-		p.take(len(plain) + 1)
-		return plain
+// container reads an array or an object into the last value of p.open.
+func (p *parser) container(k kind, end byte, depth int) bool {
+	if depth > maxDepth {
+		return false
 	}
-	for b := []byte(nil); ; {
-		plain := p.take(strings.IndexAny(p.rest, `"\`))
-		if p.take(1) == `"` {
-			return string(b) + plain
+	p.at++
+	start := len(p.open)
+	for more := p.next() != end; more; more = p.skip(',') {
+		if !p.item(k, depth) {
+			return false
 		}
-		b = p.escape(append(b, plain...))
+	}
+	items := p.open[start:]
+	if k == object {
+		items = p.withoutRepeats(items)
+	}
+	v := &p.open[start-1]
+	v.kind = k
+	v.items = p.values.take(len(items))
+	copy(v.items, items)
+	p.close(start)
+	return p.skip(end)
+}
+
+// name reads the name of a member, and the colon.
+func (p *parser) name(member *value) (ok bool) {
+	if p.next() != '"' {
+		return false
+	}
+	member.name, ok = p.text()
+	return ok && p.skip(':')
+}
+
+// withoutRepeats leaves one member for each name. The first gives the place, and the last the value.
+func (p *parser) withoutRepeats(members []value) []value {
+	if p.names.allDiffer(members) {
+		return members
+	}
+	places := map[string]int{}
+	for _, member := range members {
+		place, isRepeated := places[member.name]
+		if !isRepeated {
+			place = len(places)
+			places[member.name] = place
+		}
+		members[place] = member
+	}
+	return members[:len(places)]
+}
+
+// text reads a string. It accepts bytes that are not UTF-8.
+func (p *parser) text() (_ string, ok bool) {
+	p.at++
+	start := p.at
+	b := p.unescaped[:0]
+	for {
+		p.at = skipPlain(p.source, p.at)
+		switch c := jsonscan.At(p.b, p.at); {
+		case c == '"':
+			rest := p.source[start:p.at]
+			p.at++
+			if len(b) == 0 {
+				return rest, true
+			}
+			p.unescaped = append(b, rest...)
+			return string(p.unescaped), true
+		case c == '\\':
+			b, ok = p.escape(append(b, p.source[start:p.at]...))
+			if !ok {
+				return "", false
+			}
+			start = p.at
+		case c < ' ':
+			return "", false
+		default:
+			p.at++
+		}
 	}
 }
 
-// escape appends the character whose backslash was just read. Half of a surrogate pair is encoded like any other character of three bytes,
-// although UTF-8 forbids that.
-func (p *parser) escape(b []byte) []byte {
-	if c := p.take(1); c != "u" {
-		return append(b, (escaped + "/")[strings.Index(escapes+"/", c)])
+// escape appends the character of the next escape. Half of a surrogate pair is encoded like any
+// other character of three bytes, although UTF-8 forbids that.
+func (p *parser) escape(b []byte) (_ []byte, ok bool) {
+	if i := strings.IndexByte(escapes+"/", jsonscan.At(p.b, p.at+1)); i >= 0 {
+		p.at += 2
+		return append(b, (escaped + "/")[i]), true
 	}
-	unit := func(digits string) rune {
-		n, _ := strconv.ParseUint(digits, 16, 16)
-		return rune(n)
-	}
-	r := unit(p.take(4))
+	r, ok := p.unit()
+	p.at += unitBytes
 	if !utf16.IsSurrogate(r) {
-		return utf8.AppendRune(b, r)
+		return utf8.AppendRune(b, r), ok
 	}
-	if strings.HasPrefix(p.rest, `\u`) {
-		if pair := utf16.DecodeRune(r, unit(p.rest[2:6])); pair != utf8.RuneError {
-			p.take(6)
-			return utf8.AppendRune(b, pair)
-		}
+	low, _ := p.unit()
+	if pair := utf16.DecodeRune(r, low); pair != utf8.RuneError {
+		p.at += unitBytes
+		return utf8.AppendRune(b, pair), true
 	}
-	return append(b, 0xed, 0x80|byte(r>>6)&0x3f, 0x80|byte(r)&0x3f)
+	return append(b, 0xed, 0x80|byte(r>>6)&0x3f, 0x80|byte(r)&0x3f), true
+}
+
+const unitBytes = len(`\u0000`)
+
+// unit returns the value of the next escape with four digits, or 0.
+func (p *parser) unit() (_ rune, ok bool) {
+	rest := p.source[p.at:]
+	if len(rest) < unitBytes || !strings.HasPrefix(rest, `\u`) {
+		return 0, false
+	}
+	n, err := strconv.ParseUint(rest[2:unitBytes], 16, 16)
+	return rune(n), err == nil
 }

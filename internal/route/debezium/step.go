@@ -153,17 +153,18 @@ func (s *step) read(i int) (of *schema, v value) {
 // member is like read, for a member of a logical message.
 func (s *step) member(b []byte, oid uint32) (*schema, value) {
 	k := text
+	asText := string(b)
 	switch {
-	case b == nil, oid == decode.JSONOID && string(b) == "null":
+	case b == nil, oid == decode.JSONOID && asText == "null":
 		k = null
 	case oid == decode.ByteaOID:
 		k = blob
 	case oid == decode.JSONOID:
-		if of, v := expand(&s.scratch, b, s.messageNulls); of != nil {
+		if of, v := expand(&s.scratch, b, asText, s.messageNulls); of != nil {
 			return of, v
 		}
 	}
-	return &schema{kind: k}, value{kind: k, text: string(b)}
+	return &schema{kind: k}, value{kind: k, text: asText}
 }
 
 // payload returns the value of the record.
@@ -172,8 +173,9 @@ func (s *step) payload() []byte {
 	if s.tombstones && (v.kind == null || v.kind == text && !strings.ContainsFunc(v.text, func(r rune) bool { return r > ' ' })) {
 		return nil
 	}
-	if s.Expand && v.kind == text && strings.HasPrefix(v.text, "{") {
-		if inferred, expanded := expand(&s.scratch, s.ev.Payload, s.payloadNulls); inferred != nil {
+	isObject := v.kind == text && strings.HasPrefix(v.text, "{")
+	if s.Expand && isObject && v.text == string(s.ev.Payload) { // a JSON string in a message differs
+		if inferred, expanded := expand(&s.scratch, s.ev.Payload, v.text, s.payloadNulls); inferred != nil {
 			of, v = inferred, expanded
 		}
 	}

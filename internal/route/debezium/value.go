@@ -48,7 +48,7 @@ type schema struct {
 	more     string // further members of the schema's JSON, each with a comma before it: name, version, parameters, default
 	items    *schema
 	fields   []field
-	index    map[string]int // into fields, by name; nil while there are few
+	index    map[string]int // into fields, by name; search makes and extends it
 }
 
 type field struct {
@@ -56,39 +56,33 @@ type field struct {
 	*schema
 }
 
-func (s *schema) add(name string, of *schema) {
-	s.fields = append(s.fields, field{name, of})
-	switch {
-	case s.index != nil:
-		s.index[name] = len(s.fields) - 1
-	case len(s.fields) > few:
-		s.index = map[string]int{}
-		for i, f := range s.fields {
-			s.index[f.name] = i
-		}
-	}
-}
+func (s *schema) add(name string, of *schema) { s.fields = append(s.fields, field{name, of}) }
 
-// few is how many names are found faster without a map.
+// few is how many names are found faster without a hash table.
 const few = 16
 
-// place returns the index of a field, or -1.
-func (s *schema) place(name string) int {
+// place returns the index of a field, or -1. It looks at the index likely first.
+func (s *schema) place(name string, likely int) int {
+	if likely < len(s.fields) && s.fields[likely].name == name {
+		return likely
+	}
+	return s.search(name)
+}
+
+func (s *schema) search(name string) int {
+	if len(s.fields) <= few {
+		return slices.IndexFunc(s.fields, func(f field) bool { return f.name == name })
+	}
+	if s.index == nil {
+		s.index = make(map[string]int, len(s.fields))
+	}
+	for i := len(s.index); i < len(s.fields); i++ {
+		s.index[s.fields[i].name] = i
+	}
 	if i, ok := s.index[name]; ok {
 		return i
 	}
-	if s.index != nil {
-		return -1
-	}
-	return slices.IndexFunc(s.fields, func(f field) bool { return f.name == name })
-}
-
-// field returns the schema of a field, or nil.
-func (s *schema) field(name string) *schema {
-	if i := s.place(name); i >= 0 {
-		return s.fields[i].schema
-	}
-	return nil
+	return -1
 }
 
 // javaFloat returns a number as Double.toString or Float.toString print it since Java 19.

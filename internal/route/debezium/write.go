@@ -2,7 +2,9 @@ package debezium
 
 import (
 	"encoding/base64"
+	"encoding/binary"
 	"fmt"
+	"math/bits"
 	"slices"
 	"strconv"
 	"strings"
@@ -174,9 +176,7 @@ func appendString(b []byte, s string) []byte {
 	b = append(b, '"')
 	for i := 0; ; i++ {
 		start := i
-		for i < len(s) && s[i] >= ' ' && s[i] != '"' && s[i] != '\\' && s[i] < 0xed {
-			i++
-		}
+		i = skipPlain(s, i)
 		b = append(b, s[start:i]...)
 		if i == len(s) {
 			return append(b, '"')
@@ -197,6 +197,26 @@ func appendString(b []byte, s string) []byte {
 			b = append(b, c)
 		}
 	}
+}
+
+// skipPlain returns the offset of the first byte from s[i] on that may need an escape, or len(s).
+// Those are the control characters, the quote, the backslash, and the bytes from 0xed on.
+func skipPlain(s string, i int) int {
+	const each = 0x0101010101010101
+	for ; i+8 <= len(s); i += 8 {
+		// With the top bits cleared, no sum carries into the next byte.
+		w := binary.LittleEndian.Uint64([]byte(s[i : i+8]))
+		low := w & (each * 0x7f)
+		plainASCII := (low + each*(0x80-' ')) & (low ^ each*'"' + each*0x7f) & (low ^ each*'\\' + each*0x7f)
+		fromED := low + each*(0x100-0xed)
+		if found := (w&fromED | ^(w | plainASCII)) & (each * 0x80); found != 0 {
+			return i + bits.TrailingZeros64(found)/8
+		}
+	}
+	for i < len(s) && s[i] >= ' ' && s[i] != '"' && s[i] != '\\' && s[i] < 0xed {
+		i++
+	}
+	return i
 }
 
 // The characters that have a short escape in JSON, and the letters of these escapes.
