@@ -1,8 +1,8 @@
 package main
 
 import (
-	"fmt"
-	"io"
+	"cmp"
+	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -43,26 +43,32 @@ func tailCommand(p *process) *command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.DB, o.Count = cmd.open(cfg, db), int(*count)
-		o.Say = func(line string) { printf(textErr(cmd), "%s\n", line) }
-		sequenced := o.DB.Broker.Traits().Sequenced
-		o.Show = func(e *tail.Event) error { return printEvent(cmd.OutOrStdout(), e, sequenced) }
-		if out.on {
-			o.Show = out.line
+		lines := newLineBuffer(cmd.OutOrStdout())
+		o.Say = func(line string) {
+			_ = lines.Flush() // the next call returns the error again
+			printf(textErr(cmd), "%s\n", line)
 		}
-		return bridge.Explain(db.Name, tail.Run(ctx, o))
+		sequenced := o.DB.Broker.Traits().Sequenced
+		var line []byte
+		o.Show = func(e *tail.Event) error {
+			line = appendEvent(line[:0], e, sequenced)
+			_, err := lines.Write(line)
+			return err
+		}
+		if out.on {
+			encoder := jsonEncoder(lines)
+			o.Show = func(e *tail.Event) error { return encoder.Encode(e) }
+		}
+		err = tail.Run(ctx, o)
+		return bridge.Explain(db.Name, cmp.Or(err, lines.Flush()))
 	}
 	return cmd
 }
 
-// printEvent prints an event as one line.
-func printEvent(w io.Writer, e *tail.Event, sequenced bool) error {
-	place := e.Topic
-	if e.Offset != nil && sequenced {
-		place += fmt.Sprintf("@%d", *e.Offset)
-	} else if e.Offset != nil {
-		place += fmt.Sprintf("/%d@%d", *e.Partition, *e.Offset)
-	}
-	bytes := func(text *string, raw []byte, none string) string {
+// appendEvent appends an event as one line.
+func appendEvent(b []byte, e *tail.Event, sequenced bool) []byte {
+	put := func(label, text string) { b = append(append(b, label...), quote.Text(text)...) }
+	orRaw := func(text *string, raw []byte, none string) string {
 		switch {
 		case text != nil:
 			return *text
@@ -71,7 +77,16 @@ func printEvent(w io.Writer, e *tail.Event, sequenced bool) error {
 		}
 		return none
 	}
-	_, err := io.WriteString(w, quote.Sprintf("%s %s id=%s key=%s %s\n",
-		e.Time.Format("15:04:05.000Z"), place, e.ID, bytes(e.Key, e.KeyBase64, "(none)"), bytes(e.Value, e.ValueBase64, "(tombstone)")))
-	return err
+	b = e.Time.AppendFormat(b, "15:04:05.000Z")
+	put(" ", e.Topic)
+	if e.Offset != nil && !sequenced {
+		b = strconv.AppendInt(append(b, '/'), int64(*e.Partition), 10)
+	}
+	if e.Offset != nil {
+		b = strconv.AppendInt(append(b, '@'), *e.Offset, 10)
+	}
+	put(" id=", e.ID)
+	put(" key=", orRaw(e.Key, e.KeyBase64, "(none)"))
+	put(" ", orRaw(e.Value, e.ValueBase64, "(tombstone)"))
+	return append(b, '\n')
 }

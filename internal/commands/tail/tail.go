@@ -26,11 +26,11 @@ import (
 // Options say what to follow.
 type Options struct {
 	DB     database.DB
-	Topics []string  // patterns; none: all that the database publishes to
-	Key    []byte    // nil: any
-	Since  time.Time // zero: from now on
-	Count  int       // end after so many events; 0: never
-	Show   func(*Event) error
+	Topics []string           // patterns; none: all that the database publishes to
+	Key    []byte             // nil: any
+	Since  time.Time          // zero: from now on
+	Count  int                // end after so many events; 0: never
+	Show   func(*Event) error // the event is valid until it returns
 	Say    func(string)
 }
 
@@ -59,11 +59,12 @@ var errEnough = errors.New("enough events are shown")
 type run struct {
 	Options
 	shown int
+	event Event
 }
 
 // Run shows events until ctx ends, or there were Count.
 func Run(ctx context.Context, o Options) error {
-	r := &run{Options: o}
+	r := &run{Options: o, event: Event{Headers: map[string]string{}}}
 	follow := r.followSource
 	if _, ok := o.DB.Broker.(broker.Readable); ok {
 		follow = r.followBroker
@@ -186,7 +187,9 @@ func (r *run) show(m *route.Message, partition *int32, offset *int64) error {
 	if !isEvent || r.Key != nil && (m.Key == nil || !bytes.Equal(m.Key, r.Key)) || len(r.Topics) > 0 && !route.Allows(r.Topics, m.Topic) {
 		return nil
 	}
-	e := &Event{Time: m.Time.UTC(), Topic: m.Topic, Partition: partition, Offset: offset, ID: string(id), Headers: map[string]string{}}
+	e := &r.event
+	clear(e.Headers)
+	*e = Event{Time: m.Time.UTC(), Topic: m.Topic, Partition: partition, Offset: offset, ID: string(id), Headers: e.Headers}
 	e.Key, e.KeyBase64 = text(m.Key)
 	e.Value, e.ValueBase64 = text(m.Value)
 	for _, h := range m.Headers {

@@ -3,6 +3,7 @@
 package quote
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -20,20 +21,41 @@ func control(r rune) bool {
 
 // replace replaces each control character, and each byte that is not UTF-8, with the result of escape.
 func replace(text string, escape func(r rune, raw string) string) string {
-	if utf8.ValidString(text) && !strings.ContainsFunc(text, control) {
+	var b strings.Builder
+	copied := 0
+	for i := skipPrintable(text, 0); i < len(text); i = skipPrintable(text, i) {
+		r, n := utf8.DecodeRuneInString(text[i:])
+		raw := text[i : i+n]
+		if control(r) || r == utf8.RuneError && n == 1 {
+			if escaped := escape(r, raw); escaped != raw {
+				b.WriteString(text[copied:i])
+				b.WriteString(escaped)
+				copied = i + n
+			}
+		}
+		i += n
+	}
+	if copied == 0 {
 		return text
 	}
-	var b strings.Builder
-	for text != "" {
-		r, n := utf8.DecodeRuneInString(text)
-		if control(r) || r == utf8.RuneError && n == 1 {
-			b.WriteString(escape(r, text[:n]))
-		} else {
-			b.WriteString(text[:n])
-		}
-		text = text[n:]
-	}
+	b.WriteString(text[copied:])
 	return b.String()
+}
+
+// skipPrintable returns the offset after the printable ASCII characters at text[i].
+func skipPrintable(text string, i int) int {
+	const each = 0x0101010101010101
+	for ; i+8 <= len(text); i += 8 {
+		// One of the terms has the top bit of the first byte that is below a space or above a tilde.
+		w := binary.LittleEndian.Uint64([]byte(text[i : i+8]))
+		if ((w-each*' ')|(w+each))&(each*0x80) != 0 {
+			break
+		}
+	}
+	for i < len(text) && ' ' <= text[i] && text[i] <= '~' {
+		i++
+	}
+	return i
 }
 
 // Text returns text as one line, with control characters written as in Go: \n, \x1b.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os/exec"
+	"strconv"
 	"strings"
 	"testing"
 	"unicode"
@@ -22,6 +23,22 @@ func TestQuoting(t *testing.T) {
 	} {
 		if test[0] != test[1] {
 			t.Errorf("got %q, want %q", test[0], test[1])
+		}
+	}
+}
+
+func TestEachByteIsJudgedAtEachPlace(t *testing.T) {
+	for c := range 256 {
+		raw := string([]byte{byte(c)})
+		want := raw
+		if c < ' ' || c > '~' {
+			want = strings.Trim(strconv.Quote(raw), `"`)
+		}
+		for place := range 18 {
+			before, after := strings.Repeat("~", place), strings.Repeat(" ", 17-place)
+			if got := Text(before + raw + after); got != before+want+after {
+				t.Errorf("got %q, want %q", got, before+want+after)
+			}
 		}
 	}
 }
