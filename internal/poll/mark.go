@@ -82,7 +82,7 @@ func (m marker) markSQL(conn *pgx.Conn, rows []rowID, then string) string {
 		locked as materialized (select g.*, t.tableoid as relation, $id as id, $hash as hash from given g join $table on $same for $lock of t skip locked),
 		marked as ($change locked g where $same returning $pending as pending),
 		rest as materialized (select n, file, exists (select from $table where $same offset 0) as present from given g where n not in (select n from locked))
-		select pg_catalog.array_agg(id) as ids, pg_catalog.array_agg((relation, place)::text) as places,
+		select pg_catalog.array_agg(id) as ids, pg_catalog.array_agg(relation) as relations, pg_catalog.array_agg(place) as places,
 			(select bool_or(pending) from marked) as pending, set_config('walferry.marked_rows', (select count(*) from marked)::text, true) as marked_rows,
 			set_config('walferry.marked', pg_catalog.json_build_object('IDs', pg_catalog.array_agg(hash),
 				'Locked', array(select n - 1 from rest where present order by n),
@@ -93,7 +93,7 @@ func (m marker) markSQL(conn *pgx.Conn, rows []rowID, then string) string {
 		if walferry_mark.pending is not true and exists (select from pg_catalog.pg_class
 				where oid in (select relid from $tree) and (relhastriggers or relhasrules)) then
 			walferry_mark.pending := exists (select from $table where $id = any(walferry_mark.ids) and $unmarked
-				and (age(t.xmin) <= 0 or (t.tableoid, t.ctid)::text = any(walferry_mark.places)) offset 0);
+				and (age(t.xmin) <= 0 or (t.tableoid, t.ctid) in (select * from unnest(walferry_mark.relations, walferry_mark.places))) offset 0);
 		end if;
 		if walferry_mark.pending then
 			raise 'rows are still pending after walferry has marked them' using errcode = '$state';

@@ -89,6 +89,9 @@ func (t *Table) idHash() string {
 // tree returns an item for a FROM clause. Its column relid lists the table and
 // its partitions.
 func (t *Table) tree() string {
+	if !t.partitioned() {
+		return fmt.Sprintf("(select %d::oid as relid) tree", t.OID)
+	}
 	return fmt.Sprintf("(select %d::oid as relid union select relid::oid from pg_catalog.pg_partition_tree(%[1]d::oid)) tree", t.OID)
 }
 

@@ -37,12 +37,17 @@ type bench struct {
 }
 
 func newBench(t *testing.T) bench {
-	binaries := map[string]string{"today": site.Binary(t), "base": site.Release(t, *base)}
-	pg := site.PostgresOf(t, "18", servers.PostgresOptions{Settings: map[string]string{"max_connections": "600"}})
-	b := bench{site.On(t, pg), pg, binaries}
+	b := newQuietBench(t)
 	b.Exec("CREATE TABLE unrelated (n int)")
 	write(b.Site, 200, "INSERT INTO unrelated VALUES (1)")
 	return b
+}
+
+// newQuietBench is newBench without those commits.
+func newQuietBench(t *testing.T) bench {
+	binaries := map[string]string{"today": site.Binary(t), "base": site.Release(t, *base)}
+	pg := site.PostgresOf(t, "18", servers.PostgresOptions{Settings: map[string]string{"max_connections": "600"}})
+	return bench{site.On(t, pg), pg, binaries}
 }
 
 // repeat calls do on a connection of its own after each pause, until the test ends.
@@ -99,16 +104,21 @@ func (b bench) limit(t *testing.T, rate int) {
 	write(w.Site, rate, insertNow)
 	w.DSN += "&application_name=limit"
 	repeat(w.Site, func() time.Duration { return 100 * time.Millisecond }, func(ctx context.Context, conn *pgx.Conn) error {
-		rows, _ := conn.Query(ctx, "SELECT seq, payload FROM outbox WHERE status = 'pending' ORDER BY seq LIMIT 1000")
-		found, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (seq int64, err error) {
-			err = row.Scan(&seq, nil)
-			return seq, err
-		})
-		if len(found) > 0 {
-			_, err = conn.Exec(ctx, "UPDATE outbox SET status = 'sent' WHERE status = 'pending' AND seq = ANY($1)", found)
-		}
+		_, err := pollOnce(ctx, conn)
 		return err
 	})
+}
+
+func pollOnce(ctx context.Context, conn *pgx.Conn) (marked int, _ error) {
+	rows, _ := conn.Query(ctx, "SELECT seq, payload FROM outbox WHERE status = 'pending' ORDER BY seq LIMIT 1000")
+	found, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (seq int64, err error) {
+		err = row.Scan(&seq, nil)
+		return seq, err
+	})
+	if len(found) > 0 {
+		_, err = conn.Exec(ctx, "UPDATE outbox SET status = 'sent' WHERE status = 'pending' AND seq = ANY($1)", found)
+	}
+	return len(found), err
 }
 
 // measure returns the CPU time of Postgres for each name of connections, in milliseconds a second.
@@ -322,4 +332,45 @@ func TestCostInSpeed(t *testing.T) {
 			b.inPairs(c.name+", events a second", publish)
 		})
 	}
+}
+
+// TestCostOfMarks measures Postgres' CPU time for a backlog with progress by status.
+func TestCostOfMarks(t *testing.T) {
+	const rows = 50_000
+	b := newQuietBench(t)
+	cost := func(binary string, drain func(*world)) float64 {
+		w := b.deploy(t, binary, "", byStatus, "")
+		w.Exec(`ALTER TABLE outbox SET (autovacuum_enabled = off)`)
+		w.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
+			SELECT 'order', i % 10000, 'placed', to_json(repeat('x', 200)) FROM generate_series(1, $1) i`, rows)
+		w.Exec("ANALYZE outbox")
+		before := servers.CPUTime(b.pg.PID())
+		drain(w)
+		return float64((servers.CPUTime(b.pg.PID()) - before).Microseconds()) / rows
+	}
+	byWalferry := func(w *world) {
+		p := w.Run()
+		for p.Status()["events"] != float64(rows) && !p.Ended() {
+			<-time.After(10 * time.Millisecond)
+		}
+		p.Stop()
+	}
+	byHand := func(w *world) {
+		conn := w.Connect()
+		for left := rows; left > 0; {
+			marked, err := pollOnce(t.Context(), conn)
+			w.Check(err)
+			left -= marked
+		}
+	}
+	samples := site.Samples{}
+	for range *rounds {
+		limit := cost("today", byHand)
+		today := cost("today", byWalferry)
+		samples.Add("the limit, µs an event", limit)
+		samples.Add("today, µs an event", today)
+		samples.Add("× the limit", today/limit)
+		samples.Add("× the base", today/cost("base", byWalferry))
+	}
+	samples.Log(t)
 }
