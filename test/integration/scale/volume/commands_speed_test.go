@@ -120,11 +120,14 @@ func TestCostOfCommands(t *testing.T) {
 	withPostgres := func(work func() float64) (own, both float64) {
 		before := servers.CPUTime(h.pg.PID())
 		own = work()
+		<-time.After(200 * time.Millisecond) // the time of a process is missing while it ends
 		return own, own + float64((servers.CPUTime(h.pg.PID())-before).Microseconds())/float64(h.rows)
 	}
+	conn := h.Connect()
 	inSQL := func(sql string) func() float64 {
 		return func() float64 {
-			h.Exec(sql)
+			_, err := conn.Exec(t.Context(), sql)
+			h.Check(err)
 			return 0
 		}
 	}
