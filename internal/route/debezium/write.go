@@ -182,6 +182,10 @@ func appendString(b []byte, s string) []byte {
 			return append(b, '"')
 		}
 		c := s[i]
+		if c == '"' { // by far the most frequent, in JSON that is sent as text
+			b = append(b, '\\', c)
+			continue
+		}
 		r, size := utf8.DecodeRuneInString(s[i:])
 		switch escape := strings.IndexByte(escaped, c); {
 		case escape >= 0:
