@@ -55,6 +55,7 @@ func (s shop) fillWith(of shape) {
 // An option is a way to publish a backlog.
 type option struct {
 	name, table, debezium, kafka string
+	against                      string // the name of an earlier option to compare with, if any
 	toFile                       bool
 }
 
@@ -129,8 +130,13 @@ func (b *backlog) compare(release string, options ...option) {
 	for range *pairs {
 		limit := b.cost(today, option{})
 		samples.Add("no option, µs an event", limit)
+		costs := map[string]float64{}
 		for _, o := range options {
 			now := b.cost(today, o)
+			costs[o.name] = now
+			if o.against != "" {
+				samples.Add(o.name+" × "+o.against, now/costs[o.against])
+			}
 			samples.Add(o.name+", µs an event", now)
 			samples.Add(o.name+" × no option", now/limit)
 			if release != "" {
@@ -151,7 +157,7 @@ func TestCostOfExpanding(t *testing.T) {
 		t.Run(of.name, func(t *testing.T) {
 			newBacklog(t, of).compare(release,
 				option{name: "not expanded", debezium: asJSON},
-				option{name: "expanded", debezium: asJSON + ", table.expand.json.payload: true"})
+				option{name: "expanded", against: "not expanded", debezium: asJSON + ", table.expand.json.payload: true"})
 		})
 	}
 }
