@@ -24,9 +24,8 @@ const nextXID = `(select ` + SnapshotXmax + ` as n) as x`
 // (transam.h). If a row is older than 2^32 transactions, the result is too high, because VACUUM does not change its
 // xmin.
 func FullXID(xid, next string) string {
-	return fmt.Sprintf(`case when %[1]s < 3 then %[1]s
-		when (%[2]s >> 32 << 32) + %[1]s < %[2]s then (%[2]s >> 32 << 32) + %[1]s
-		else (%[2]s >> 32 << 32) + %[1]s - 4294967296 end`, xid+"::text::bigint", next)
+	return fmt.Sprintf(`case when %[1]s in ('0', '1', '2') then %[1]s::text::bigint
+		else %[2]s - 1 - ((%[2]s - 1 - %[1]s::text::bigint) & 4294967295) end`, xid, next)
 }
 
 // RunningXID returns an SQL expression that extends a running transaction's xid to 64 bits. The xid may be before or
