@@ -104,8 +104,9 @@ func nextFetches(last, bytes int) int {
 // declareSQL returns the statements that declare the cursor. It has the tables' own columns only if values is true.
 func (r *reading) declareSQL(values bool) string {
 	sql := searchpath.WithRole(r.conn, "declare walferry no scroll cursor for "+r.readSQL(r.queries, values))
-	if slices.ContainsFunc(r.queries, func(q Query) bool { return q.ranges != "" }) {
-		return withRangeScans(sql)
+	hasRanges := func(q Query) bool { return q.ranges != "" }
+	if slices.ContainsFunc(r.queries, hasRanges) || fetchesByPlace(r.queries) {
+		return withTIDScans(sql)
 	}
 	return sql
 }

@@ -87,7 +87,7 @@ func (s *Snapshot) summarize(ctx context.Context, q Query) (summaries []rangeSum
 			coalesce(max(xid) filter (where xid >= 3 and xid < %[2]d), 0)
 		from (select t.ctid, %[3]s as xid from %[4]s where %[5]s offset 0) as t) as summary`,
 		rangesSQL(divide(pages)), q.Since, s.xminSQL(), q.relation(only), inRange)
-	results, err := s.conn.PgConn().Exec(ctx, searchpath.WithRole(s.conn, withRangeScans(sql))).ReadAll()
+	results, err := s.conn.PgConn().Exec(ctx, searchpath.WithRole(s.conn, withTIDScans(sql))).ReadAll()
 	if err != nil {
 		return nil, err
 	}

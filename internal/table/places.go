@@ -88,7 +88,8 @@ func rangesSQL(ranges []tupleRange) string {
 
 const inRange = "t.ctid between r.first_ctid and r.last_ctid"
 
-// withRangeScans surrounds a statement that uses inRange with settings, so that no table is scanned once for each range.
-func withRangeScans(statement string) string {
+// withTIDScans surrounds a statement that reads by ctid with settings, so that no table is scanned
+// once for each range or row.
+func withTIDScans(statement string) string {
 	return "set local enable_seqscan = off; " + statement + "; set local enable_seqscan to default"
 }

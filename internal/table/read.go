@@ -58,7 +58,7 @@ type Query struct {
 	number  int            // index among the queries of a read
 
 	// partitionKeys tell Postgres in which partition a row is. If hidesPartition is true, no columns
-	// can do that. Both are set only for a sorted read.
+	// can do that cheaply. Both are set only for a sorted read.
 	partitionKeys  []partitionKey
 	hidesPartition bool
 }

@@ -27,7 +27,7 @@ func (s *Snapshot) readSQL(queries []Query, values bool) string {
 		return s.scanSQL(queries, s.results(queries, values))
 	}
 	sort := s.newSorter(queries)
-	if !findsPartitions(queries) {
+	if !fetchesByPlace(queries) {
 		return sort.wholeRowsSQL(s.results(queries, values))
 	}
 	return sort.byPlaceSQL(values)
@@ -155,8 +155,15 @@ type partitionKey struct {
 // maxPartitionKeys limits the different keys among the tables of a read. Each row carries them all.
 const maxPartitionKeys = 8
 
-// findsPartitions reports whether Postgres can go straight to the partition of each row.
-func findsPartitions(queries []Query) bool {
+// maxPartitions limits the partitions of a table that is fetched by place. For each row, Postgres
+// resets the scans of all partitions, which at this number costs as much as sorting the whole row.
+const maxPartitions = 100
+
+// fetchesByPlace reports whether a read is sorted, and Postgres can go straight to the partition of each row.
+func fetchesByPlace(queries []Query) bool {
+	if queries[0].sorting != sorted {
+		return false
+	}
 	keys := map[partitionKey]bool{}
 	for _, q := range queries {
 		if q.hidesPartition {
@@ -174,15 +181,18 @@ func findsPartitions(queries []Query) bool {
 func (s *Snapshot) findPartitionKeys(ctx context.Context, q *Query) error {
 	rows, _ := s.conn.Query(ctx, `/* walferry:partition keys */ select distinct
 			coalesce(attname::text, ''), coalesce(atttypid, 0), coalesce(attcollation, 0),
-			(partnatts = 1 and typtype <> 'd' and partcollation[0] = attcollation and opcnamespace = 'pg_catalog'::regnamespace) is true
-		from pg_catalog.pg_partitioned_table join pg_catalog.pg_opclass o on o.oid = partclass[0]
+			(partnatts = 1 and typtype <> 'd' and partcollation[0] = attcollation and opcnamespace = 'pg_catalog'::regnamespace) is true,
+			cardinality(tree) - 1
+		from (select `+Tree("to_regclass($1)")+` as tree offset 0) as t
+			join pg_catalog.pg_partitioned_table on partrelid = any(tree)
+			join pg_catalog.pg_opclass o on o.oid = partclass[0]
 			left join pg_catalog.pg_attribute on (attrelid, attnum) = (partrelid, partattrs[0])
-			left join pg_catalog.pg_type t on t.oid = atttypid
-		where partrelid = any(`+Tree("to_regclass($1)")+`)`, tableName(q.Table)) // ForEachRow returns the error
+			left join pg_catalog.pg_type y on y.oid = atttypid`, tableName(q.Table)) // ForEachRow returns the error
 	var key partitionKey
 	var isPlain bool
-	_, err := pgx.ForEachRow(rows, []any{&key.name, &key.typeOID, &key.collation, &isPlain}, func() error {
-		if isPlain && slices.Contains(q.columns, key.name) {
+	var partitions int
+	_, err := pgx.ForEachRow(rows, []any{&key.name, &key.typeOID, &key.collation, &isPlain, &partitions}, func() error {
+		if isPlain && slices.Contains(q.columns, key.name) && partitions <= maxPartitions {
 			q.partitionKeys = append(q.partitionKeys, key)
 		} else {
 			q.hidesPartition = true

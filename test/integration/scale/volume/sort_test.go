@@ -81,15 +81,16 @@ func TestTheHintAtTheLimitOfTemporaryFilesHelps(t *testing.T) {
 func TestEachKindOfPartitionIsReadInOrder(t *testing.T) {
 	t.Parallel()
 	const rows = 3000
-	hashed := func(parent string) (sql string) {
-		for i := range 10 {
-			sql += fmt.Sprintf("; CREATE TABLE %s_%d PARTITION OF %[1]s FOR VALUES WITH (MODULUS 10, REMAINDER %[2]d)", parent, i)
+	hashedInto := func(parent string, n int) (sql string) {
+		for i := range n {
+			sql += fmt.Sprintf("; CREATE TABLE %s_%d PARTITION OF %[1]s FOR VALUES WITH (MODULUS %[3]d, REMAINDER %[2]d)", parent, i, n)
 		}
 		return sql
 	}
+	hashed := func(parent string) string { return hashedInto(parent, 10) }
 	tables := []struct {
 		name, partitions string
-		wholeRows        bool // no column tells Postgres the partition of a row
+		wholeRows        bool // Postgres cannot find the partition of a row cheaply
 	}{
 		{name: "plain"},
 		{name: "by_order", partitions: "PARTITION BY HASH (n)" + hashed("by_order")},
@@ -98,6 +99,7 @@ func TestEachKindOfPartitionIsReadInOrder(t *testing.T) {
 			CREATE TABLE two_levels_null PARTITION OF two_levels FOR VALUES IN (NULL);
 			CREATE TABLE two_levels_rest PARTITION OF two_levels DEFAULT PARTITION BY HASH (tenant)` + hashed("two_levels_rest")},
 		{name: "by_expression", partitions: "PARTITION BY HASH ((n / 2))" + hashed("by_expression"), wholeRows: true},
+		{name: "many", partitions: "PARTITION BY HASH (n)" + hashedInto("many", 101), wholeRows: true},
 		{name: "by_two", partitions: "PARTITION BY HASH (n, tenant)" + hashed("by_two"), wholeRows: true},
 		{name: "by_domain", partitions: "PARTITION BY HASH (temper)" + hashed("by_domain"), wholeRows: true},
 	}
@@ -105,6 +107,7 @@ func TestEachKindOfPartitionIsReadInOrder(t *testing.T) {
 		t.Run(version, func(t *testing.T) {
 			s := site.On(t, site.PostgresOf(t, version, servers.PostgresOptions{Settings: map[string]string{"work_mem": "1MB", "autovacuum": "off"}}))
 			s.Exec("CREATE TYPE mood AS ENUM ('a', 'b'); CREATE DOMAIN temper AS mood; CREATE ROLE reader LOGIN")
+			s.Exec("ALTER ROLE reader SET random_page_cost = 1000") // a scan for each row would look cheaper than a fetch
 			for i, c := range tables {
 				s.Exec(fmt.Sprintf("CREATE TABLE %s (id text, n int, tenant varchar(9), mood mood, temper temper) %s", c.name, c.partitions))
 				s.Exec(fmt.Sprintf(`INSERT INTO %s SELECT rpad(n::text, 1500), n, nullif(i %% 50, 0), mood, mood
@@ -137,6 +140,9 @@ func TestEachKindOfPartitionIsReadInOrder(t *testing.T) {
 				// A key may be NULL, so its partition is one more place to look.
 				if pages == 0 || pages > 3*len(got) {
 					t.Errorf("%s: got %d pages for %d rows, want at most 3 for each", what, pages, len(got))
+				}
+				if fetched := pages >= len(got); fetched == wholeRows {
+					t.Errorf("%s: got %d pages for %d rows, want a sort of whole rows: %t", what, pages, len(got), wholeRows)
 				}
 			}
 			var all, byPlace []table.Query
