@@ -3,6 +3,7 @@ package spill
 import (
 	"bytes"
 	"iter"
+	"slices"
 	"sort"
 )
 
@@ -10,6 +11,7 @@ import (
 // each block; the others are in a temporary file. An Index is not safe for concurrent use. After an error, only Close may be called.
 type Index struct {
 	width, key int
+	perBlock   int // records
 	dir        string
 	file       *tempFile // nil until the records exceed tailBytes
 	tail       []byte    // the records after those in file; it begins with a block
@@ -19,25 +21,29 @@ type Index struct {
 	loaded     int    // the number of the cached block, or -1 if there is none
 }
 
-// blockRecords is the number of records in a block, the unit in which the index file is read.
+// blockRecords is the usual number of records in a block, the unit in which the index file is read.
 const blockRecords = 256
 
 // tailBytes is the size above which an Index writes its last records to its file.
-const tailBytes = 256 << 10
+const tailBytes = 1 << 20
 
 // NewIndex returns an Index for records of width bytes. key is the length of the key at the start of each record. The index file is created in dir,
 // or in the system's temporary directory if dir is empty.
 func NewIndex(dir string, width, key int) *Index {
-	return &Index{width: width, key: key, dir: dir, block: make([]byte, 0, blockRecords*width), loaded: -1}
+	return newIndex(dir, width, key, blockRecords)
+}
+
+func newIndex(dir string, width, key, perBlock int) *Index {
+	return &Index{width: width, key: key, perBlock: perBlock, dir: dir, block: make([]byte, 0, perBlock*width), loaded: -1}
 }
 
 // Add appends a copy of record to the index. Records must be added in sorted order, and before the first call to Find.
 func (x *Index) Add(record []byte) (err error) {
-	if x.added%blockRecords == 0 {
+	if x.added%x.perBlock == 0 {
 		x.first = append(x.first, record[:x.key]...)
 	}
 	x.added++
-	if x.tail = append(x.tail, record...); x.added%blockRecords != 0 || len(x.tail) < tailBytes {
+	if x.tail = append(x.tail, record...); x.added%x.perBlock != 0 || len(x.tail) < tailBytes {
 		return nil
 	}
 	if x.file == nil {
@@ -73,18 +79,35 @@ func (x *Index) Find(key []byte) iter.Seq2[[]byte, error] {
 	}
 }
 
+// All yields all records, as Find does those of a key.
+func (x *Index) All() iter.Seq2[[]byte, error] {
+	return func(yield func([]byte, error) bool) {
+		for n := range len(x.first) / x.key {
+			if err := x.load(n); err != nil {
+				yield(nil, err)
+				return
+			}
+			for record := range slices.Chunk(x.block, x.width) {
+				if !yield(record, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
 // load reads block n into x.block, unless it is already there.
 func (x *Index) load(n int) error {
 	if n == x.loaded {
 		return nil
 	}
 	x.loaded = n
-	x.block = x.block[:min(blockRecords, x.added-n*blockRecords)*x.width]
-	if inFile := x.added - len(x.tail)/x.width; n*blockRecords >= inFile {
-		copy(x.block, x.tail[(n*blockRecords-inFile)*x.width:])
+	x.block = x.block[:min(x.perBlock, x.added-n*x.perBlock)*x.width]
+	if inFile := x.added - len(x.tail)/x.width; n*x.perBlock >= inFile {
+		copy(x.block, x.tail[(n*x.perBlock-inFile)*x.width:])
 		return nil
 	}
-	_, err := x.file.ReadAt(x.block, int64(n)*int64(blockRecords*x.width))
+	_, err := x.file.ReadAt(x.block, int64(n)*int64(x.perBlock*x.width))
 	return err
 }
 

@@ -37,3 +37,32 @@ func TestTableFindsInMemoryAndOnDisk(t *testing.T) {
 		table.Close()
 	}
 }
+
+func TestALargeTableReadsLittle(t *testing.T) {
+	const records = 200_000
+	table := NewTable(8, 8)
+	defer table.Close()
+	key := func(n uint64) []byte { return binary.LittleEndian.AppendUint64(nil, n) }
+	for n := range uint64(records) {
+		if err := table.Add(key(n)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	reads := 0
+	for n := range uint64(2 * records) {
+		value, err := table.First(key(n))
+		if found := value != nil; found != (n < records) || err != nil {
+			t.Fatalf("key %d: found %t, %v", n, found, err)
+		}
+		if n >= records && table.onDisk.loaded >= 0 {
+			reads++
+		}
+		table.onDisk.loaded = -1
+	}
+	if reads > records/50 {
+		t.Errorf("got %d reads for %d missing keys, want at most 2 %%", reads, records)
+	}
+	if got := table.onDisk.perBlock; got != leastBlockRecords {
+		t.Errorf("got blocks of %d records, want %d", got, leastBlockRecords)
+	}
+}
