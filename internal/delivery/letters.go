@@ -162,12 +162,12 @@ func scanLetters(ctx context.Context, db database.DB, recall func(database.DB, c
 	if letters == nil {
 		return c, nil
 	}
-	scan := letters.Scan
-	if open, ok := letters.(state.OpenScanner); ok && each == nil {
-		scan = open.ScanOpen
+	selected := state.AllLetters
+	if each == nil {
+		selected = state.OpenLetters
 	}
 	var opener *Opener
-	err := scan(ctx, func(l *state.Letter) error {
+	err := state.Select(ctx, letters, selected, func(l *state.Letter) error {
 		if opener == nil {
 			recalled, err := recall(db, ctx)
 			if err != nil {

@@ -121,10 +121,38 @@ type Retry interface {
 	Close(ctx context.Context)
 }
 
-// OpenScanner is implemented by Letters that can leave out the closed letters without fetching them.
-type OpenScanner interface {
-	// ScanOpen is Letters.Scan for the open letters.
-	ScanOpen(ctx context.Context, visit func(*Letter) error) error
+// Selection chooses dead letters by their outcome.
+type Selection int
+
+// The selections.
+const (
+	AllLetters Selection = iota
+	UnpublishedLetters
+	OpenLetters
+)
+
+// Has reports whether letters with that outcome are selected.
+func (s Selection) Has(outcome Outcome) bool {
+	return s == AllLetters || outcome == Open || s == UnpublishedLetters && outcome != Published
+}
+
+// Selector is implemented by Letters that can leave out letters without fetching them.
+type Selector interface {
+	// Select is Letters.Scan for the selected letters.
+	Select(ctx context.Context, selected Selection, visit func(*Letter) error) error
+}
+
+// Select is Selector.Select for any Letters.
+func Select(ctx context.Context, letters Letters, selected Selection, visit func(*Letter) error) error {
+	if s, ok := letters.(Selector); ok {
+		return s.Select(ctx, selected, visit)
+	}
+	return letters.Scan(ctx, func(l *Letter) error {
+		if !selected.Has(l.Outcome) {
+			return nil
+		}
+		return visit(l)
+	})
 }
 
 // Expiring is implemented by Letters that their server may delete.

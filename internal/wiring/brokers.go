@@ -99,6 +99,7 @@ func stateOfNATS(o opening) (state.Store, state.Letters) {
 func stateOfKafka(o opening) (state.Store, state.Letters) {
 	letters := kafkastate.Letters{Store: o.kafkaState(), Topic: o.settings.Kafka.DeadLetterTopic, Database: o.settings.Database.Name, Slot: o.settings.Database.StateName()}
 	letters.Limit = database.LetterReadLimit(o.settings)
+	letters.Indexes = o.process.letters
 	if o.settings.Checkpoint.Topic == "" {
 		return nil, letters
 	}

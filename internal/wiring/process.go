@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/wiring/deployment"
 	"github.com/walferry/walferry/sink/kafka"
 	"github.com/walferry/walferry/sink/kafka/kafkabroker"
+	"github.com/walferry/walferry/sink/kafka/kafkastate"
 )
 
 // Process opens the entries of one process, and has what they share. It outlives a reload of the configuration.
@@ -25,6 +26,7 @@ import (
 type Process struct {
 	postgres *pg.Process
 	kafka    kafkabroker.Shared
+	letters  *kafkastate.Indexes
 
 	// These are for the entries that this copy opens, and not for those that are reopened from them.
 	watch    *pgstate.Watch       // set by WithWatch; if nil, each store gets its own
@@ -35,7 +37,7 @@ type Process struct {
 
 // NewProcess returns a Process, which the caller closes. It connects to nothing.
 func NewProcess() Process {
-	return Process{postgres: pg.NewProcess(), kafka: kafkabroker.NewShared()}
+	return Process{postgres: pg.NewProcess(), kafka: kafkabroker.NewShared(), letters: &kafkastate.Indexes{}}
 }
 
 // ProcessOf returns the Process that has opened db.
@@ -48,10 +50,12 @@ func (p Process) CloseIdle() {
 	}
 }
 
-// Close ends the idle connections, and the readers of the checkpoint topics. p must come from NewProcess.
+// Close ends the idle connections and the readers of the checkpoint topics, and releases the
+// indexes of dead letters. p must come from NewProcess.
 func (p Process) Close() {
 	p.postgres.Close()
 	p.kafka.Close()
+	p.letters.Close()
 }
 
 // OpenEntry opens an entry of cfg for a command.
@@ -77,7 +81,7 @@ func (p Process) Open(s database.Settings) database.DB {
 	kind := sourceOf(&s.Database)
 	s.Traits = kind.traits
 	db := database.DB{Settings: s, NewSource: kind.open, Classify: ClassifySink, ReadDeployment: deployment.Read}
-	db.Process = Process{postgres: p.postgres, kafka: p.kafka}
+	db.Process = Process{postgres: p.postgres, kafka: p.kafka, letters: p.letters}
 	db.PG = s.Server(p.postgres)
 	// The store needs the server, and the choice of a server may need the store.
 	db.PG.Choose = func(ctx context.Context, choice *pg.Choice, all pg.Target, last pg.Answer) (pg.Answer, error) {

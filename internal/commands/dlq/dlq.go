@@ -10,7 +10,6 @@ import (
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/state"
-	"github.com/walferry/walferry/sink/kafka/consumers"
 	"github.com/walferry/walferry/sink/kafka/kafkastate"
 )
 
@@ -40,29 +39,43 @@ func Replay(ctx context.Context, db database.DB, place, group string, expired fu
 //
 // deleted is as in broker.Consumed. It is 0 for the bridge's own topic, from which `walferry dlq purge` deletes.
 func List(ctx context.Context, db database.DB, place string, visit func(Letter) error) (deleted int64, _ error) {
-	letters := db.Letters
-	shared, inTopic := letters.(kafkastate.Letters)
-	if place = cmp.Or(place, shared.Topic); place != "" {
-		err := ErrNoConsumers
-		if b, ok := db.Broker.(broker.Consumed); ok {
-			deleted, err = b.ListLetters(ctx, place, func(l broker.Letter) error { return visit(Letter(l)) })
-		}
-		if !inTopic || err != nil && (place != shared.Topic || !errors.Is(err, consumers.ErrNoTopic)) {
-			return deleted, err
-		}
-		if place == shared.Topic {
-			deleted = 0
-		}
-		shared.Topic, shared.Database = place, ""
-		letters = shared
+	shared, inTopic := db.Letters.(kafkastate.Letters)
+	place = cmp.Or(place, shared.Topic)
+	if place == "" {
+		return 0, ListOpen(ctx, db.Letters, visit)
 	}
-	return deleted, ListOpen(ctx, letters, visit)
+	isOwnTopic := place == shared.Topic
+	shared.Topic = place
+	shared.Database = ""
+	if isOwnTopic {
+		hasBothKinds, err := shared.HasConsumerLetters(ctx)
+		if err == nil && hasBothKinds {
+			_, err = listOfConsumers(ctx, db, place, visit)
+		}
+		if err != nil {
+			return 0, err
+		}
+		return 0, ListOpen(ctx, shared, visit)
+	}
+	deleted, err := listOfConsumers(ctx, db, place, visit)
+	if err != nil || !inTopic {
+		return deleted, err
+	}
+	return deleted, ListOpen(ctx, shared, visit)
+}
+
+func listOfConsumers(ctx context.Context, db database.DB, place string, visit func(Letter) error) (deleted int64, _ error) {
+	b, ok := db.Broker.(broker.Consumed)
+	if !ok {
+		return 0, ErrNoConsumers
+	}
+	return b.ListLetters(ctx, place, func(l broker.Letter) error { return visit(Letter(l)) })
 }
 
 // ListOpen visits the open dead letters of a bridge.
 func ListOpen(ctx context.Context, letters state.Letters, visit func(Letter) error) error {
-	return letters.Scan(ctx, func(l *state.Letter) error {
-		if l.Outcome != state.Open || l.Reason == "" {
+	return state.Select(ctx, letters, state.OpenLetters, func(l *state.Letter) error {
+		if l.Reason == "" {
 			return nil
 		}
 		return visit(Letter{l.Time, l.Database, l.Where + " " + l.Position.String(), l.ID, l.Reason})

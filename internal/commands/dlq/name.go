@@ -75,9 +75,9 @@ func Positions(ctx context.Context, db database.DB, names []Name) ([]string, err
 	if len(names) == 0 {
 		return nil, nil
 	}
-	err := db.Letters.Scan(ctx, func(l *state.Letter) error {
+	err := state.Select(ctx, db.Letters, state.UnpublishedLetters, func(l *state.Letter) error {
 		for i, n := range names {
-			if l.Outcome != state.Published && n.isLetter(l) && len(found[i]) < maxNamesakes {
+			if n.isLetter(l) && len(found[i]) < maxNamesakes {
 				positions[i] = l.Position.String()
 				found[i] = append(found[i], fmt.Sprintf("%s of %s (%s)", l.Position, l.Where, delivery.StateOf(l)))
 			}
@@ -114,12 +114,14 @@ var errEnough = errors.New("enough dead letters are read")
 // Describe returns the first dead letters with a name, open or closed. If name is nil, it returns the first open ones.
 func Describe(ctx context.Context, db database.DB, name *Name) (found []Detail, more bool, err error) {
 	limit := maxNamesakes
+	selected := state.AllLetters
 	if name == nil {
 		limit = 5
+		selected = state.OpenLetters
 	}
-	err = db.Letters.Scan(ctx, func(l *state.Letter) error {
+	err = state.Select(ctx, db.Letters, selected, func(l *state.Letter) error {
 		switch {
-		case l.Reason == "", name == nil && l.Outcome != state.Open, name != nil && !name.isLetter(l):
+		case l.Reason == "", name != nil && !name.isLetter(l):
 			return nil
 		case len(found) == limit:
 			return errEnough

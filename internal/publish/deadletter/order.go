@@ -17,16 +17,16 @@ import (
 // sortMemory is how many bytes a sorter keeps in memory.
 const sortMemory = 2 << 20
 
-// byTransaction is queue.Scan, except for rows that a command has found late: each of these comes before the first
-// letter of a later transaction.
+// byTransaction visits the open letters in the order of queue.Scan, except for rows that a command
+// has found late: each of these comes before the first letter of a later transaction.
 func byTransaction(ctx context.Context, queue state.Letters, visit func(*state.Letter) error) error {
 	late := &lateRows{}
 	defer late.close()
-	if err := queue.Scan(ctx, late.add); err != nil {
+	if err := state.Select(ctx, queue, state.OpenLetters, late.add); err != nil {
 		return err
 	}
 	if late.sorter == nil {
-		return queue.Scan(ctx, visit)
+		return state.Select(ctx, queue, state.OpenLetters, visit)
 	}
 	next, stop := iter.Pull2(late.sorter.Sorted())
 	defer stop()
@@ -39,11 +39,11 @@ func byTransaction(ctx context.Context, queue state.Letters, visit func(*state.L
 		}
 		return err
 	}
-	scanErr := queue.Scan(ctx, func(l *state.Letter) error {
+	scanErr := state.Select(ctx, queue, state.OpenLetters, func(l *state.Letter) error {
 		if _, moved := publish.FoundLate(l.Position); moved {
 			return nil
 		}
-		if l.Outcome == state.Open && l.XID != 0 {
+		if l.XID != 0 {
 			if err := visitBefore(uint64(late.rank(l.XID))); err != nil {
 				return err
 			}
@@ -75,7 +75,7 @@ func (r *lateRows) rank(xid uint32) uint32 { return xid - r.first + 1<<31 }
 
 func (r *lateRows) add(l *state.Letter) error {
 	run, late := publish.FoundLate(l.Position)
-	if !late || l.Outcome != state.Open {
+	if !late {
 		return nil
 	}
 	if r.sorter == nil {

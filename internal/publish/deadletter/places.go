@@ -49,9 +49,6 @@ func (p *places) fill(ctx context.Context, queue state.Letters, ranks *delivery.
 	defer descending.close()
 	var slot uint64
 	err := byTransaction(ctx, queue, func(l *state.Letter) (err error) {
-		if l.Outcome != state.Open {
-			return nil
-		}
 		slot += 2
 		at := place{Slot: slot, Letter: nameOf(l)}
 		_, at.Late = publish.FoundLate(l.Position)
@@ -121,8 +118,7 @@ func (p *places) set(at place) error {
 	return p.keys.Add(at.Letter[:], binary.BigEndian.AppendUint64(nil, at.Slot), binary.BigEndian.AppendUint64(nil, at.Rank.N))
 }
 
-// scan is queue.Scan in the order of the events. It may leave out closed letters. Letters that are newer than p come
-// last.
+// scan visits the open letters in the order of the events. Letters that are newer than p come last.
 func (p *places) scan(ctx context.Context, queue state.Letters, visit func(*state.Letter) error) error {
 	if !p.moved {
 		return byTransaction(ctx, queue, visit)
@@ -131,9 +127,6 @@ func (p *places) scan(ctx context.Context, queue state.Letters, visit func(*stat
 	defer sorter.Close() //nolint:errcheck // it holds only temporary data
 	var newer uint64
 	err := byTransaction(ctx, queue, func(l *state.Letter) error {
-		if l.Outcome != state.Open {
-			return nil
-		}
 		name := nameOf(l)
 		key, err := p.keys.First(name[:])
 		if err != nil {

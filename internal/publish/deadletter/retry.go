@@ -157,11 +157,9 @@ func CheckDiscard(ctx context.Context, db database.DB, positions []string) error
 		return nil
 	}
 	unknown := slices.Clone(positions)
-	err := db.Letters.Scan(ctx, func(l *state.Letter) error {
-		if l.Outcome != state.Published {
-			at := l.Position.String()
-			unknown = slices.DeleteFunc(unknown, func(position string) bool { return position == at })
-		}
+	err := state.Select(ctx, db.Letters, state.UnpublishedLetters, func(l *state.Letter) error {
+		at := l.Position.String()
+		unknown = slices.DeleteFunc(unknown, func(position string) bool { return position == at })
 		return nil
 	})
 	if err == nil && len(unknown) > 0 {
@@ -253,8 +251,6 @@ func (r *retry) letter(ctx context.Context, l *state.Letter) (err error) {
 	s := delivery.NeverSent
 	r.reason = r.refused[l.Position]
 	switch {
-	case l.Outcome != state.Open:
-		return nil
 	case r.onlyDiscard && !slices.Contains(r.discard, l.Position.String()):
 		r.result.Open++
 		if l.Kind == state.KindParked {
@@ -417,8 +413,8 @@ func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, e
 	p := &places{keys: spill.NewTable(len(letterName{})+sortKeyBytes, len(letterName{}))}
 	ranks := delivery.NewRanks(r.db, r.opener)
 	defer ranks.Close()
-	err := queue.Scan(ctx, func(l *state.Letter) error {
-		if _, late := publish.FoundLate(l.Position); late && l.Outcome == state.Open {
+	err := state.Select(ctx, queue, state.OpenLetters, func(l *state.Letter) error {
+		if _, late := publish.FoundLate(l.Position); late {
 			return ranks.Want(l)
 		}
 		return nil

@@ -14,7 +14,7 @@ import (
 	"github.com/walferry/walferry/sink"
 )
 
-// Letters implements state.Letters, state.OpenScanner and state.Expiring. A dead letter is a row, which stays when it is closed.
+// Letters implements state.Letters, state.Selector and state.Expiring. A dead letter is a row, which stays when it is closed.
 type Letters struct {
 	Store    Store
 	Broker   broker.Broker // gets the events of a Retry
@@ -84,16 +84,11 @@ func (q Letters) Version(ctx context.Context) (version string, err error) {
 
 // Scan implements state.Letters.
 func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) error {
-	return q.scan(ctx, true, visit)
+	return q.Select(ctx, state.AllLetters, visit)
 }
 
-// ScanOpen implements state.OpenScanner.
-func (q Letters) ScanOpen(ctx context.Context, visit func(*state.Letter) error) error {
-	return q.scan(ctx, false, visit)
-}
-
-// scan reads page by page, so that no transaction is open during a visit.
-func (q Letters) scan(ctx context.Context, withClosed bool, visit func(*state.Letter) error) error {
+// Select implements state.Selector. It reads page by page, so that no transaction is open during a visit.
+func (q Letters) Select(ctx context.Context, selected state.Selection, visit func(*state.Letter) error) error {
 	l := q.Store.link()
 	defer l.Close()
 	var at, last int64
@@ -106,7 +101,7 @@ func (q Letters) scan(ctx context.Context, withClosed bool, visit func(*state.Le
 		return err
 	}
 	for {
-		page, err := q.page(ctx, l, &at, last, withClosed)
+		page, err := q.page(ctx, l, &at, last, selected)
 		if err != nil || len(page) == 0 {
 			return err
 		}
@@ -119,22 +114,24 @@ func (q Letters) scan(ctx context.Context, withClosed bool, visit func(*state.Le
 }
 
 // pageSQL selects up to 500 letters, and ends with the one that fills 1 MiB. Of an event above the limit $4, it selects the first $5 bytes.
-// It includes closed letters if $6 is true.
+// It includes all closed letters if $6 is true, and those that were not published if $7 is.
 const pageSQL = `select number, added, outcome, position, kind, source, id, reason, details,
 		case when oversized then substr(wal, 1, $5) else wal end, oversized from (
 		select *, (length(wal) > nullif($4::bigint, 0)) is true as oversized,
 			sum(length(id)::bigint + coalesce(length(wal), 0)) over (order by number rows between unbounded preceding and 1 preceding) as before
-		from walferry_state.dead_letters where owner = $1 and number > $2 and number <= $3 and ($6 or outcome = '') order by number limit 500
+		from walferry_state.dead_letters where owner = $1 and number > $2 and number <= $3
+			and ($6 or outcome = '' or $7 and outcome <> 'published') order by number limit 500
 	) page where coalesce(before, 0) < 1048576 order by number`
 
 // page returns some of the letters after the number at, and advances at. What cannot be read of a letter stays empty, and a retry then says
 // why the letter stays open.
-func (q Letters) page(ctx context.Context, from *link, at *int64, last int64, withClosed bool) (page []*state.Letter, err error) {
+func (q Letters) page(ctx context.Context, from *link, at *int64, last int64, selected state.Selection) (page []*state.Letter, err error) {
 	var row state.Letter
 	var position string
 	var where, id, reason, rest []byte
 	targets := []any{at, &row.Time, &row.Outcome, &position, &row.Kind, &where, &id, &reason, &rest, &row.WAL, &row.Oversized}
-	err = from.query(ctx, pageSQL, []any{q.Store.Key, *at, last, int64(q.Limit), state.HeadBytes, withClosed}, targets, func() {
+	args := []any{q.Store.Key, *at, last, int64(q.Limit), state.HeadBytes, selected.Has(state.Published), selected.Has(state.Discarded)}
+	err = from.query(ctx, pageSQL, args, targets, func() {
 		l, d := row, details{}
 		_ = json.Unmarshal(rest, &d)
 		l.Position, _ = event.ParsePosition(position)

@@ -132,11 +132,17 @@ func (r *Reader) Close() { r.client.Close() }
 
 // Partitions returns how many partitions a topic has, 0 if it does not exist.
 func (r *Reader) Partitions(ctx context.Context, topic string) (int, error) {
+	_, partitions, err := r.Topic(ctx, topic)
+	return partitions, err
+}
+
+// Topic is Partitions, and returns the topic's IDText too.
+func (r *Reader) Topic(ctx context.Context, topic string) (id string, partitions int, err error) {
 	found, _, err := FindTopic(ctx, r.client, topic)
 	if errors.Is(err, kerr.UnknownTopicOrPartition) {
-		return 0, nil
+		return "", 0, nil
 	}
-	return len(found.Partitions), err
+	return IDText(found.TopicID), len(found.Partitions), err
 }
 
 // Compacted reports whether a topic's cleanup.policy includes compact. If access to that setting is denied, compacted is true and known is false.
@@ -238,6 +244,7 @@ func (r *Reader) Read(ctx context.Context, topics []string, from time.Time, visi
 }
 
 // ReadFrom is Read, but starts no earlier than at the offset that least returns for a partition.
+// It asks least again after each fetch, so a visitor can skip records that it does not need.
 func (r *Reader) ReadFrom(ctx context.Context, topics []string, from time.Time, least func(Partition) int64,
 	visit func(*kgo.Record) error, progress func(done, total int64),
 ) (err error) {
@@ -275,9 +282,35 @@ func (r *Reader) ReadFrom(ctx context.Context, topics []string, from time.Time, 
 		if err := w.poll(ctx, visit); err != nil {
 			return err
 		}
+		w.skipTo(least)
 	}
 	progress(w.total, w.total)
 	return nil
+}
+
+// skipTo moves each partition forward to the offset that least returns, unless it is past that.
+func (w *reading) skipTo(least func(Partition) int64) {
+	for p, left := range w.left {
+		next := min(least(p), left.To)
+		if next <= left.From {
+			continue
+		}
+		w.advance(p, next)
+		if next < left.To {
+			w.client.SetOffsets(map[string]map[int32]kgo.EpochOffset{p.Topic: {p.Number: {Epoch: -1, Offset: next}}})
+		}
+	}
+}
+
+// advance notes that a partition is read up to the offset next.
+func (w *reading) advance(p Partition, next int64) {
+	left := w.left[p]
+	w.done += next - left.From
+	left.From = next
+	if next == left.To {
+		delete(w.left, p)
+		w.client.RemoveConsumePartitions(map[string][]int32{p.Topic: {p.Number}}) // stop fetching: this partition is fully read
+	}
 }
 
 // poll fetches the next Kafka records and passes them to visit.
@@ -319,13 +352,7 @@ func (w *reading) record(k *kgo.Record, visit func(*kgo.Record) error) (err erro
 		err = visit(k)
 	}
 	w.heard = time.Now() // a slow visit is no silence of the brokers
-	next := min(k.Offset+1, left.To)
-	w.done += next - left.From
-	left.From = next
-	if next == left.To {
-		delete(w.left, p)
-		w.client.RemoveConsumePartitions(map[string][]int32{k.Topic: {k.Partition}}) // stop fetching: this partition is fully read
-	}
+	w.advance(p, min(k.Offset+1, left.To))
 	return err
 }
 

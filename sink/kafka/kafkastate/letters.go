@@ -1,7 +1,6 @@
 package kafkastate
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -35,6 +34,7 @@ type Letters struct {
 	Topic          string
 	Database, Slot string // if Database is empty, Scan visits the letters of all databases
 	Limit          state.ReadLimit
+	Indexes        *Indexes // may be nil
 }
 
 // Place implements state.Letters.
@@ -269,16 +269,11 @@ func (q Letters) replacedUntil(ctx context.Context, stubs *spill.Table) (end int
 
 // moveStubs appends the stubs before the offset end again. Then it appends one that has headerDeleted.
 func (q Letters) moveStubs(ctx context.Context, client *kgo.Client, stubs *spill.Table, end int64) error {
-	var ranges map[kafkaclient.Partition]kafkaclient.Range
-	err := q.withReader(ctx, func(r *kafkaclient.Reader) (err error) {
-		ranges, err = r.Ranges(ctx, q.Topic)
-		return err
+	var before progress
+	err := q.withIndex(ctx, false, func(x *index) error {
+		before = *cmp.Or(x.partitions[0], &progress{})
+		return nil
 	})
-	if err != nil {
-		return err
-	}
-	start := ranges[kafkaclient.Partition{Topic: q.Topic}].From
-	expired, err := q.expiredBefore(ctx, start)
 	if err != nil {
 		return err
 	}
@@ -302,24 +297,20 @@ func (q Letters) moveStubs(ctx context.Context, client *kgo.Client, stubs *spill
 	if err = cmp.Or(sent.Err(), err); err != nil || last == nil {
 		return err
 	}
-	addHeader(last, headerDeleted, fmt.Sprintf("%d %d %d", start, end, expired))
+	addHeader(last, headerDeleted, fmt.Sprintf("%d %d %d", before.start, end, before.expired))
 	return client.ProduceSync(ctx, last).FirstErr()
 }
 
-// expiredBefore returns how many offsets count as expired if partition 0 begins at start.
-func (q Letters) expiredBefore(ctx context.Context, start int64) (expired int64, err error) {
-	if start == 0 {
-		return 0, nil
+// expiredByPurge returns how many offsets count as expired if r's partition begins at start. isPurge
+// is false unless r is the stub that a purge has written before it has moved the start there.
+func expiredByPurge(r *kgo.Record, start int64) (expired int64, isPurge bool) {
+	deleted := header(r, headerDeleted)
+	if deleted == "" || start == 0 || r.Partition != 0 || !isStub(r) {
+		return 0, false
 	}
-	expired = start
-	err = q.readFirst(ctx, func(r *kgo.Record) error {
-		var from, to, n int64
-		if _, err := fmt.Sscan(header(r, headerDeleted), &from, &to, &n); err == nil && isStub(r) && from <= start && start <= to {
-			expired = n
-		}
-		return nil
-	})
-	return expired, err
+	var from, to int64
+	_, err := fmt.Sscan(deleted, &from, &to, &expired)
+	return expired, err == nil && from <= start && start <= to
 }
 
 func (q Letters) deleteBefore(ctx context.Context, client *kgo.Client, end int64) error {
@@ -339,7 +330,12 @@ func (q Letters) deleteBefore(ctx context.Context, client *kgo.Client, end int64
 const timeout = time.Minute
 
 // withReader calls do if the dead-letter topic exists.
-func (q Letters) withReader(ctx context.Context, do func(*kafkaclient.Reader) error) (err error) {
+func (q Letters) withReader(ctx context.Context, do func(*kafkaclient.Reader) error) error {
+	return q.withTopic(ctx, func(reader *kafkaclient.Reader, _ string) error { return do(reader) })
+}
+
+// withTopic is withReader, and passes the topic's kafkaclient.IDText too.
+func (q Letters) withTopic(ctx context.Context, do func(_ *kafkaclient.Reader, topicID string) error) (err error) {
 	defer func() {
 		if errors.Is(err, kerr.TopicAuthorizationFailed) && strings.Contains(err.Error(), q.Topic) { // a visit may fail for another topic
 			err = hint.Errorf("grant the client READ on topic "+q.Topic+", even if it does not exist yet: only the dead letters say which events were left out", "%v", err)
@@ -355,98 +351,46 @@ func (q Letters) withReader(ctx context.Context, do func(*kafkaclient.Reader) er
 		return err
 	}
 	defer reader.Close()
-	if partitions, err := reader.Partitions(ctx, q.Topic); err != nil || partitions == 0 {
+	topicID, partitions, err := reader.Topic(ctx, q.Topic)
+	if err != nil || partitions == 0 {
 		return kafkaclient.WithCause(ctx, err)
 	}
-	return do(reader)
+	return do(reader, topicID)
 }
 
 // Version implements state.Letters.
 func (q Letters) Version(ctx context.Context) (version string, err error) {
-	err = q.withReader(ctx, func(r *kafkaclient.Reader) error {
+	err = q.withTopic(ctx, func(r *kafkaclient.Reader, topicID string) error {
 		ranges, err := r.Ranges(ctx, q.Topic)
-		version = fmt.Sprint(ranges)
+		version = fmt.Sprint(topicID, ranges)
 		return err
 	})
 	return version, err
 }
 
-// Expired implements state.Expiring.
+// Expired implements state.Expiring. It needs no index while nothing was deleted.
 func (q Letters) Expired(ctx context.Context) (offsets int64, err error) {
 	err = q.withReader(ctx, func(r *kafkaclient.Reader) error {
 		ranges, err := r.Ranges(ctx, q.Topic)
-		for p, kept := range ranges {
-			if p.Number == 0 && err == nil {
-				kept.From, err = q.expiredBefore(ctx, kept.From)
-			}
+		for _, kept := range ranges {
 			offsets += kept.From
 		}
 		return err
 	})
+	if err != nil || offsets == 0 {
+		return 0, err
+	}
+	err = q.withIndex(ctx, false, func(x *index) error {
+		if x.partitions == nil { // the topic was deleted just now
+			return nil
+		}
+		offsets = 0
+		for _, p := range x.partitions {
+			offsets += p.expired
+		}
+		return nil
+	})
 	return offsets, err
-}
-
-// read visits each tombstone of the database, and the last part of each of its letters.
-func (q Letters) read(ctx context.Context, limit state.ReadLimit, visit func(of letterHash, r *kgo.Record, event joinedValue) error) error {
-	open := joiner{}
-	return q.withReader(ctx, func(reader *kafkaclient.Reader) error {
-		return reader.Read(ctx, []string{q.Topic}, time.Time{}, func(r *kgo.Record) error {
-			slot := header(r, headerSlot)
-			isLetter := slot != ""
-			isOurs := header(r, headerDatabase) == q.Database && slot == q.Slot
-			isWanted := isOurs || q.Database == ""
-			if !isLetter || !isWanted {
-				return nil
-			}
-			of := letterHashOf(r)
-			if event, complete := open.add(of, r, limit); complete {
-				return visit(of, r, event)
-			}
-			return nil
-		}, func(int64, int64) {})
-	})
-}
-
-// Scan implements state.Letters. It reads the topic twice: first to index where each letter stands first, and how it was closed.
-func (q Letters) Scan(ctx context.Context, visit func(*state.Letter) error) error {
-	const nameBytes, placeBytes = len(letterHash{}), 12
-	outcomes := []state.Outcome{state.Open, state.Discarded, state.Superseded, state.Published}
-	place := func(r *kgo.Record) []byte {
-		return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, uint32(r.Partition)), uint64(r.Offset))
-	}
-	index := spill.NewTable(nameBytes+2+placeBytes, nameBytes) // so a letter sorts first, then its stub, then its tombstone
-	defer index.Close()
-	err := q.read(ctx, state.HeadBytes, func(of letterHash, r *kgo.Record, _ joinedValue) error {
-		outcome := max(0, slices.Index(outcomes, state.Outcome(header(r, headerClosed)))) // an unknown outcome closes nothing
-		order := []byte{byte(outcome), 1}
-		if isStub(r) {
-			order[1] = 0
-		}
-		return index.Add(of[:], order, place(r))
-	})
-	if err != nil || index.Empty() {
-		return err
-	}
-	return q.read(ctx, q.Limit, func(of letterHash, r *kgo.Record, event joinedValue) error {
-		var l *state.Letter
-		for entry, err := range index.Find(of[:]) {
-			if err != nil || l == nil && !bytes.HasSuffix(entry, place(r)) {
-				return err
-			}
-			if l == nil {
-				l = parseLetter(r)
-			}
-			l.WAL = event.wal
-			l.Outcome = outcomes[entry[nameBytes]]
-		}
-		if l == nil { // it was added after the first read
-			return nil
-		}
-		if event.oversized {
-			l.SkipEvent()
-		}
-		return visit(l)
-	})
 }
 
 // record returns the record that stores l. It shares the bytes of l.WAL.

@@ -17,6 +17,7 @@ type joiner map[letterHash]*joinedValue
 type joinedValue struct {
 	wal   []byte
 	parts int
+	first int64 // the offset of the first part
 	// oversized is true if the whole value would exceed the reader's limit. wal
 	// then has only the first part.
 	oversized bool
@@ -27,13 +28,13 @@ type joinedValue struct {
 func (j joiner) add(letter letterHash, r *kgo.Record, limit state.ReadLimit) (_ joinedValue, complete bool) {
 	number, total, isSplit := strings.Cut(header(r, headerPart), "/")
 	if !isSplit {
-		return joinedValue{wal: r.Value}, true
+		return joinedValue{wal: r.Value, first: r.Offset}, true
 	}
 	value := j[letter]
 	// Part 1 always begins anew: a crash may have left the first parts of an
 	// earlier attempt.
 	if number == "1" || value == nil {
-		value = &joinedValue{oversized: limit.Exceeded(leastSize(total, r))}
+		value = &joinedValue{first: r.Offset, oversized: limit.Exceeded(leastSize(total, r))}
 		j[letter] = value
 	}
 	value.parts++

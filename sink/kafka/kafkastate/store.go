@@ -1,4 +1,11 @@
 // Package kafkastate keeps the state of a database in Kafka: values in a compacted topic, and dead letters in partition 0 of another.
+//
+// Only a later record tells whether a dead letter is open, so a process reads the whole topic of
+// letters once, into an index (index.go). The index has the offsets and the outcome of each letter
+// (entries.go), and no event. Each question first extends it to the topic's present end, so no
+// answer is older than its question. A scan then fetches only the letters that it needs (scan.go).
+//
+// The index is built again if the topic has another ID or start, or lacks a record that was read.
 package kafkastate
 
 import (
