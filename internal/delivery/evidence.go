@@ -67,6 +67,11 @@ type Evidence struct {
 // The streak must be older than the list of dead letters. A newer streak could cover an event whose dead letter is not
 // in the list, and the event would look delivered.
 func Open(ctx context.Context, db database.DB, streak *Streak) (*Evidence, error) {
+	return OpenVisiting(ctx, db, streak, func(*state.Letter) {})
+}
+
+// OpenVisiting is Open, and shows each dead letter to visit, which saves the caller a scan.
+func OpenVisiting(ctx context.Context, db database.DB, streak *Streak, visit func(*state.Letter)) (*Evidence, error) {
 	if streak == nil {
 		proof, err := db.Source().Proof(ctx)
 		if err != nil {
@@ -89,7 +94,10 @@ func Open(ctx context.Context, db database.DB, streak *Streak) (*Evidence, error
 		letters:     spill.NewTable(len(Digest{})+letterValueBytes, len(Digest{})),
 		shapes:      map[string][][]byte{},
 	}
-	e.LetterCounts, err = scanLetters(ctx, db, database.DB.RecallNow, nil, e.indexLetter)
+	e.LetterCounts, err = scanLetters(ctx, db, database.DB.RecallNow, nil, func(opener *Opener, l *state.Letter) error {
+		visit(l)
+		return e.indexLetter(opener, l)
+	})
 	if err == nil && len(streak.Tables) > 0 {
 		err = e.checkStreak(ctx, db)
 	}

@@ -67,6 +67,7 @@ type run struct {
 	uncompared bool             // a comparison with the totals has failed
 	blind      bool             // an outbox table could not be read
 	storeFails bool             // the store could not be read
+	seen       *seenLetters     // nil unless the evidence was read
 }
 
 // Run finds an event. It fails only if ctx ends.
@@ -154,7 +155,11 @@ func (r *run) readLetters(ctx context.Context) error {
 		return nil
 	}
 	opener, router := delivery.NewOpener(r.DB), route.New(r.DB.RouteConfig())
-	return letters.Scan(ctx, func(l *state.Letter) error {
+	scan := letters.Scan
+	if r.seen.hasAll(r.ID) {
+		scan = r.seen.scan
+	}
+	return scan(ctx, func(l *state.Letter) error {
 		if !r.wantsLetter(opener, router, l) {
 			return nil
 		}
@@ -397,7 +402,11 @@ func (r *run) openEvidence(ctx context.Context) (evidence *delivery.Evidence, pr
 	values, passed := r.awaitBridge(ctx)
 	proof, err := o.Source().ProofAfter(ctx, values, passed)
 	if err == nil && !proof.Empty() {
-		evidence, err = delivery.Open(ctx, o, delivery.StreakOf(o, proof))
+		seen := r.newSeenLetters()
+		evidence, err = delivery.OpenVisiting(ctx, o, delivery.StreakOf(o, proof), seen.add)
+		if err == nil {
+			r.seen = seen
+		}
 	}
 	if err != nil {
 		r.note("it cannot be read what the bridge has passed", err)
