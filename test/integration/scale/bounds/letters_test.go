@@ -33,7 +33,8 @@ type cost struct {
 func newIncident(t *testing.T, broker func(*site.Site) site.Broker, letters, payloadBytes int) *incident {
 	s := site.New(t)
 	d := &incident{Deployment: &site.Deployment{Site: s, Source: site.WAL, Broker: broker(s)}}
-	d.SetUp(d.keys(false))
+	d.SetUp(d.keys(true)) // so that a stream of JetStream takes all subjects
+	d.Use(d.keys(false))
 	d.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
 		SELECT 'refused', i, 'placed', to_json((SELECT string_agg(md5(i || '.' || j), '') FROM generate_series(1, $2::int / 32) j))
 		FROM generate_series(1, $1::int) i`, letters, payloadBytes)
