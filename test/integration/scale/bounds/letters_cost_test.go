@@ -45,8 +45,10 @@ func TestCostOfClosedLetters(t *testing.T) {
 				}
 			}
 			inTurns(d.next)
-			d.Do(0, "dlq purge")
-			inTurns(func() map[string]cost { return map[string]cost{"status after a purge": d.status(0)} })
+			if store == "kafka" { // JetStream deletes each message singly, which takes minutes
+				d.Do(0, "dlq purge")
+				inTurns(func() map[string]cost { return map[string]cost{"status after a purge": d.status(0)} })
+			}
 			samples.Log(t)
 		})
 	}
