@@ -39,11 +39,13 @@ func newIncident(t *testing.T, broker func(*site.Site) site.Broker, letters, pay
 		SELECT 'refused', i, 'placed', to_json((SELECT string_agg(md5(i || '.' || j), '') FROM generate_series(1, $2::int / 32) j))
 		FROM generate_series(1, $1::int) i`, letters, payloadBytes)
 	d.closedID = d.Query("SELECT id FROM outbox WHERE aggregateid = $1", fmt.Sprint(letters/2))
-	d.Do(0, "run --until-lsn "+d.Query("SELECT pg_current_wal_lsn()"))
+	d.catchUp()
 	d.Use(d.keys(true))
 	d.Do(0, "dlq retry", fmt.Sprintf(": %d published", letters))
 	return d
 }
+
+func (d *incident) catchUp() { d.Do(0, "run --until-lsn "+d.Query("SELECT pg_current_wal_lsn()")) }
 
 func (d *incident) keys(corrected bool) site.Keys {
 	if corrected {
@@ -85,12 +87,11 @@ func (d *incident) command(line, prints string) cost {
 	return cost{d.bytesRead(string(output)), cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), time.Since(began)}
 }
 
-// addLetter writes an event that becomes a dead letter, and waits until the leader counts so many.
-func (d *incident) addLetter(leader *site.Process, open float64) (id string) {
+// addLetter writes an event that becomes a dead letter.
+func (d *incident) addLetter() (id string) {
 	d.written++
 	key := fmt.Sprint("later", d.written)
 	d.Exec("INSERT INTO outbox (aggregatetype, aggregateid, type, payload) VALUES ('refused', $1, 'placed', '1')", key)
-	d.awaitCount(leader, open)
 	return d.Query("SELECT id FROM outbox WHERE aggregateid = $1", key)
 }
 
@@ -108,17 +109,19 @@ func (d *incident) awaitCount(leader *site.Process, open float64) {
 func (d *incident) next() map[string]cost {
 	costs := map[string]cost{}
 	d.Use(d.keys(false))
+	d.addLetter()
+	d.catchUp()
 	leader := d.Run()
-	d.awaitCount(leader, 0)
+	d.awaitCount(leader, 1)
 	used := func() cost {
 		procIO, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", leader.PID()))
 		d.Check(err)
 		return cost{bytes: d.bytesRead(string(procIO)), cpu: servers.CPUTime(leader.PID())}
 	}
-	d.addLetter(leader, 1) // the work of the start is over after that
 	before := used()
 	began := time.Now()
-	id := d.addLetter(leader, 2)
+	id := d.addLetter()
+	d.awaitCount(leader, 2)
 	after := used()
 	costs["a new letter"] = cost{after.bytes - before.bytes, after.cpu - before.cpu, time.Since(began)}
 	leader.Stop()
