@@ -38,8 +38,9 @@ const sortKeyBytes = 8 + 8
 
 // places has the sort keys of the open letters.
 type places struct {
-	keys  *spill.Table // by letterName
-	moved bool         // the order differs from that of byTransaction
+	keys    *spill.Table // by letterName
+	moved   bool         // the order differs from that of byTransaction
+	hasLate bool         // a command has found the row of a letter late
 }
 
 func (p *places) fill(ctx context.Context, queue state.Letters, ranks *delivery.Ranks) error {
@@ -120,6 +121,9 @@ func (p *places) set(at place) error {
 
 // scan visits the open letters in the order of the events. Letters that are newer than p come last.
 func (p *places) scan(ctx context.Context, queue state.Letters, visit func(*state.Letter) error) error {
+	if !p.hasLate {
+		return state.Select(ctx, queue, state.OpenLetters, visit)
+	}
 	if !p.moved {
 		return byTransaction(ctx, queue, visit)
 	}

@@ -415,6 +415,7 @@ func (r *retry) findPlaces(ctx context.Context, queue state.Letters) (*places, e
 	defer ranks.Close()
 	err := state.Select(ctx, queue, state.OpenLetters, func(l *state.Letter) error {
 		if _, late := publish.FoundLate(l.Position); late {
+			p.hasLate = true
 			return ranks.Want(l)
 		}
 		return nil
