@@ -25,7 +25,7 @@ type Index struct {
 const blockRecords = 256
 
 // tailBytes is the size above which an Index writes its last records to its file.
-const tailBytes = 1 << 20
+const tailBytes = 5 << 19
 
 // NewIndex returns an Index for records of width bytes. key is the length of the key at the start of each record. The index file is created in dir,
 // or in the system's temporary directory if dir is empty.

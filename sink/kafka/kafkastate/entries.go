@@ -80,8 +80,8 @@ func (e *entry) merge(other entry) {
 }
 
 const (
-	// sortMemory is how many bytes a sorter of entries keeps in memory.
-	sortMemory = 2 << 20
+	// sortMemory is how many bytes a sorter of entries keeps in memory. So 50,000 records need no file.
+	sortMemory = 4 << 20
 	// maxRecent limits entries.recent.
 	maxRecent = 4096
 	// systemTempDir makes package spill use the system's temporary directory.

@@ -7,6 +7,7 @@ import (
 	"hash/crc32"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -28,10 +29,14 @@ type sharedIndex struct {
 	// turn has an element while the index is in use. A mutex could not give up with a context.
 	turn  chan struct{}
 	index index
+
+	// begun counts the updates that have begun. current is the number of the update that has left the
+	// index as it is, or 0 if that one has failed.
+	begun   atomic.Uint64
+	current uint64
 }
 
-// of returns the index of a topic. Its users may have different rights, because each of them
-// fetches from the topic before it gets an answer.
+// of returns the index of a topic.
 func (all *Indexes) of(brokers []string, topic string) *sharedIndex {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -52,7 +57,7 @@ func (all *Indexes) Close() {
 	for _, shared := range all.byTopic {
 		select {
 		case shared.turn <- struct{}{}:
-			shared.index.reset()
+			shared.reset()
 			<-shared.turn
 		default:
 		}
@@ -68,6 +73,7 @@ func (q Letters) withIndex(ctx context.Context, rebuild bool, use func(*index) e
 		defer indexes.Close()
 	}
 	shared := indexes.of(q.Store.Broker.Kafka.Brokers, q.Topic)
+	begunBefore := shared.begun.Load()
 	select {
 	case shared.turn <- struct{}{}:
 		defer func() { <-shared.turn }()
@@ -76,22 +82,40 @@ func (q Letters) withIndex(ctx context.Context, rebuild bool, use func(*index) e
 	}
 	x := &shared.index
 	if rebuild {
-		x.reset()
+		shared.reset()
 	}
 	if !x.covers(q.Database) {
-		x.reset()
+		shared.reset()
 		x.databases = slices.Concat(x.databases, q.Store.Names, []string{q.Database})
 	}
-	err := x.update(ctx, q)
-	if errors.Is(err, errStale) {
-		x.reset()
-		err = x.update(ctx, q)
+	// An update that began after the question answers it too. So many entries wait for two, not for one each.
+	if isAnswered := shared.current > begunBefore; !isAnswered {
+		if err := shared.update(ctx, q); err != nil {
+			return err
+		}
 	}
+	err := use(x)
 	if err != nil {
-		return err
+		shared.reset() // its file may have failed
 	}
-	if err = use(x); err != nil {
-		x.reset() // its file may have failed
+	return err
+}
+
+func (s *sharedIndex) reset() {
+	s.index.reset()
+	s.current = 0
+}
+
+func (s *sharedIndex) update(ctx context.Context, q Letters) error {
+	number := s.begun.Add(1)
+	s.current = 0
+	err := s.index.update(ctx, q)
+	if errors.Is(err, errStale) {
+		s.index.reset()
+		err = s.index.update(ctx, q)
+	}
+	if err == nil {
+		s.current = number
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package kafkastate
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 	"maps"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -100,6 +102,72 @@ func TestTheIndexNoticesOtherRecordsAtItsOffsets(t *testing.T) {
 			}))
 			after.expectOpen(strings.Trim(fmt.Sprint(numbers), "[]"))
 		})
+	}
+}
+
+// The entries of a process ask at once when they start.
+func TestQuestionsShareAnUpdateThatBeganAfterThem(t *testing.T) {
+	f := newFakeTopic(t)
+	f.add(1)
+	f.expectOpen("1")
+	shared := f.letters.Indexes.of(f.cluster.ListenAddrs(), "letters")
+	before := shared.begun.Load()
+
+	const questions = 20
+	var asked, answered sync.WaitGroup
+	must(t, f.letters.withIndex(t.Context(), false, func(*index) error {
+		f.add(2) // the update in progress has missed it
+		for range questions {
+			asked.Add(1)
+			ctx := &awaitedContext{Context: t.Context(), awaited: sync.OnceFunc(asked.Done)}
+			answered.Go(func() {
+				err := f.letters.withIndex(ctx, false, func(x *index) error {
+					if got := len(x.entries.recent); got != 2 {
+						return fmt.Errorf("got %d letters, want 2", got)
+					}
+					return nil
+				})
+				if err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		asked.Wait()
+		return nil
+	}))
+	answered.Wait()
+	if got := shared.begun.Load() - before; got != 2 {
+		t.Errorf("got %d updates, want the one in progress, and one for all %d questions", got, questions)
+	}
+}
+
+// awaitedContext tells when somebody begins to wait with it.
+type awaitedContext struct {
+	context.Context //nolint:containedctx // it is a context
+	awaited         func()
+}
+
+func (c *awaitedContext) Done() <-chan struct{} {
+	c.awaited()
+	return c.Context.Done()
+}
+
+func TestFiftyThousandLettersNeedNoTemporaryFile(t *testing.T) {
+	const letters = 50_000
+	f := newFakeTopic(t)
+	var records []*kgo.Record
+	for n := range letters {
+		records = append(records, f.letters.record(letter(n)))
+	}
+	must(t, f.client.ProduceSync(t.Context(), records...).FirstErr())
+	t.Setenv("TMPDIR", filepath.Join(t.TempDir(), "missing"))
+	got := 0
+	must(t, f.letters.Scan(t.Context(), func(*state.Letter) error {
+		got++
+		return nil
+	}))
+	if got != letters {
+		t.Errorf("got %d letters, want %d", got, letters)
 	}
 }
 
