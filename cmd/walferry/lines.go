@@ -13,14 +13,16 @@ const maxLineDelay = 10 * time.Millisecond
 // lineBuffer joins lines into fewer system calls. It never divides what one Write has got, so a
 // process that is killed leaves whole lines. After an error, each call returns that error.
 type lineBuffer struct {
-	mu    sync.Mutex
-	w     *bufio.Writer
-	timer *time.Timer
+	mu     sync.Mutex
+	w      *bufio.Writer
+	timer  *time.Timer
+	failed func()
 }
 
-// newLineBuffer returns a buffer for w. Call Flush after the last line.
-func newLineBuffer(w io.Writer) *lineBuffer {
-	b := &lineBuffer{w: bufio.NewWriterSize(w, 64<<10)}
+// newLineBuffer returns a buffer for w. Call Flush after the last line. failed is called if Flush
+// fails, because no further line may come that would return the error.
+func newLineBuffer(w io.Writer, failed func()) *lineBuffer {
+	b := &lineBuffer{w: bufio.NewWriterSize(w, 64<<10), failed: failed}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.timer = time.AfterFunc(maxLineDelay, func() { _ = b.Flush() })
@@ -45,5 +47,9 @@ func (b *lineBuffer) Flush() error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.timer.Stop()
-	return b.w.Flush()
+	err := b.w.Flush()
+	if err != nil {
+		b.failed()
+	}
+	return err
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"io"
 	"slices"
@@ -25,7 +26,7 @@ func TestLinesAreJoinedAndDoNotWaitForLaterOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		long, longer := strings.Repeat("l", 40<<10), strings.Repeat("m", 70<<10)
 		var got writes
-		b := newLineBuffer(&got)
+		b := newLineBuffer(&got, func() { t.Error("a write has failed") })
 		for _, burst := range [][]string{{"a", "b"}, {"c"}, {long, long, longer, "d"}} {
 			for _, line := range burst {
 				printRaw(b, line)
@@ -41,9 +42,14 @@ func TestLinesAreJoinedAndDoNotWaitForLaterOnes(t *testing.T) {
 
 func TestTheErrorOfADelayedLineIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newLineBuffer(&writes{err: io.ErrClosedPipe})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		b := newLineBuffer(&writes{err: io.ErrClosedPipe}, cancel)
 		printRaw(b, "a")
 		<-time.After(2 * maxLineDelay)
+		if ctx.Err() == nil {
+			t.Error("the error is not reported before the next line")
+		}
 		_, ofWrite := b.Write([]byte("b"))
 		if ofFlush := b.Flush(); !errors.Is(ofWrite, io.ErrClosedPipe) || !errors.Is(ofFlush, io.ErrClosedPipe) {
 			t.Errorf("got %v and %v, want %v twice", ofWrite, ofFlush, io.ErrClosedPipe)

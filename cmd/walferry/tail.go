@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"strconv"
 	"time"
 
@@ -43,7 +44,9 @@ func tailCommand(p *process) *command {
 		ctx, stop := untilSignalled(cmd.Context())
 		defer stop()
 		o.DB, o.Count = cmd.open(cfg, db), int(*count)
-		lines := newLineBuffer(cmd.OutOrStdout())
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		lines := newLineBuffer(cmd.OutOrStdout(), cancel)
 		o.Say = func(line string) {
 			_ = lines.Flush() // the next call returns the error again
 			printf(textErr(cmd), "%s\n", line)
@@ -60,7 +63,7 @@ func tailCommand(p *process) *command {
 			o.Show = func(e *tail.Event) error { return encoder.Encode(e) }
 		}
 		err = tail.Run(ctx, o)
-		return bridge.Explain(db.Name, cmp.Or(err, lines.Flush()))
+		return bridge.Explain(db.Name, cmp.Or(lines.Flush(), err))
 	}
 	return cmd
 }
