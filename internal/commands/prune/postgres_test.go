@@ -24,7 +24,7 @@ const classSQL = "t.class"
 
 var (
 	tagOf     = regexp.MustCompile(`^/\* walferry:(\w+) \*/`)
-	horizonOf = regexp.MustCompile(`::bigint\) - (\d+)`)
+	horizonOf = regexp.MustCompile(`::bigint\) - (\d+)\)`)
 )
 
 // selects reports whether a statement is about a row. It looks for the conditions of prune, and leaves their meaning to the tests with real servers.
