@@ -25,7 +25,8 @@ func (c *codec) field(n int) []byte {
 }
 
 func (c *codec) bytes(v []byte) {
-	if b := c.field(len(v)); c.decodes {
+	b := c.field(len(v))
+	if c.decodes {
 		copy(v, b)
 	} else {
 		copy(b, v)
@@ -33,7 +34,8 @@ func (c *codec) bytes(v []byte) {
 }
 
 func (c *codec) bool(v *bool) {
-	if b := c.field(1); c.decodes {
+	b := c.field(1)
+	if c.decodes {
 		*v = b[0] != 0
 	} else if *v {
 		b[0] = 1
@@ -41,7 +43,8 @@ func (c *codec) bool(v *bool) {
 }
 
 func (c *codec) uint8(v *uint8) {
-	if b := c.field(1); c.decodes {
+	b := c.field(1)
+	if c.decodes {
 		*v = b[0]
 	} else {
 		b[0] = *v
@@ -49,7 +52,8 @@ func (c *codec) uint8(v *uint8) {
 }
 
 func (c *codec) uint16(v *uint16) {
-	if b := c.field(2); c.decodes {
+	b := c.field(2)
+	if c.decodes {
 		*v = binary.BigEndian.Uint16(b)
 	} else {
 		binary.BigEndian.PutUint16(b, *v)
@@ -57,7 +61,8 @@ func (c *codec) uint16(v *uint16) {
 }
 
 func (c *codec) uint32(v *uint32) {
-	if b := c.field(4); c.decodes {
+	b := c.field(4)
+	if c.decodes {
 		*v = binary.BigEndian.Uint32(b)
 	} else {
 		binary.BigEndian.PutUint32(b, *v)
@@ -65,7 +70,8 @@ func (c *codec) uint32(v *uint32) {
 }
 
 func (c *codec) int32(v *int32) {
-	if b := c.field(4); c.decodes {
+	b := c.field(4)
+	if c.decodes {
 		*v = int32(binary.BigEndian.Uint32(b))
 	} else {
 		binary.BigEndian.PutUint32(b, uint32(*v))
@@ -73,7 +79,8 @@ func (c *codec) int32(v *int32) {
 }
 
 func (c *codec) uint64(v *uint64) {
-	if b := c.field(8); c.decodes {
+	b := c.field(8)
+	if c.decodes {
 		*v = binary.BigEndian.Uint64(b)
 	} else {
 		binary.BigEndian.PutUint64(b, *v)
@@ -81,7 +88,8 @@ func (c *codec) uint64(v *uint64) {
 }
 
 func (c *codec) int64(v *int64) {
-	if b := c.field(8); c.decodes {
+	b := c.field(8)
+	if c.decodes {
 		*v = int64(binary.BigEndian.Uint64(b))
 	} else {
 		binary.BigEndian.PutUint64(b, uint64(*v))
