@@ -133,7 +133,14 @@ const (
 
 // Has reports whether letters with that outcome are selected.
 func (s Selection) Has(outcome Outcome) bool {
-	return s == AllLetters || outcome == Open || s == UnpublishedLetters && outcome != Published
+	switch s {
+	case OpenLetters:
+		return outcome == Open
+	case UnpublishedLetters:
+		return outcome != Published
+	default:
+		return true
+	}
 }
 
 // Selector is implemented by Letters that can leave out letters without fetching them.

@@ -12,7 +12,10 @@ func expand(in *scratch, b []byte, asText string, keepNulls bool) (*schema, valu
 	}
 	e := expansion{scratch: in, keepNulls: keepNulls}
 	s := e.infer(&v)
-	if s == nil || e.failed || e.mayDiffer && !e.fit(s, &v) {
+	if s == nil || e.failed {
+		return nil, v
+	}
+	if fits := !e.mayDiffer || e.fit(s, &v); !fits {
 		return nil, v
 	}
 	arrange(s, &v)
@@ -80,7 +83,10 @@ func (e *expansion) element(items []value) *schema {
 }
 
 func same(a, b *schema) bool {
-	return a == b || a.kind == b.kind && a.required == b.required && (a.kind != array || same(a.items, b.items)) &&
+	if a == b {
+		return true
+	}
+	return a.kind == b.kind && a.required == b.required && (a.kind != array || same(a.items, b.items)) &&
 		slices.EqualFunc(a.fields, b.fields, func(a, b field) bool { return a.name == b.name && same(a.schema, b.schema) })
 }
 
