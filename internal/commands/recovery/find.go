@@ -258,7 +258,7 @@ func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m
 	return s.join.row(s.namer.Identity(m), table.RankOf(row), placeOf(row), needs)
 }
 
-// manyRows is the number of rows whose join costs about as much as a look into their topic.
+// manyRows spares small topics the look for a record, which costs several round trips.
 const manyRows = 5000
 
 // noteRow counts a candidate of a topic. Once there are many, it finds out whether the topic is empty.
