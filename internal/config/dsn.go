@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -37,16 +38,18 @@ func parseDSN(text string) (config *pgx.ConnConfig, ignored []string, err error)
 // settingName matches the names that Postgres allows for a setting, or for an option of its protocol.
 var settingName = regexp.MustCompile(`^[A-Za-z_[:^ascii:]][\w$.[:^ascii:]]*$`)
 
-// hostAndDatabase matches what follows the password in a URL. A / and a ? in the password make it the value of a parameter.
-var hostAndDatabase = regexp.MustCompile(`@[^/]+/`)
+// settingsWithNames may have an @ in their value. In another setting of a URL, it ends a password that has a / and a ?.
+var settingsWithNames = []string{
+	"application_name", "options", "role", "session_authorization", "search_path", "default_tablespace", "temp_tablespaces",
+}
 
 // misread reports whether pgx has put a piece of a connection string in a place where it makes no sense. pgx takes any text before an = for
 // the name of a setting. Such a piece may have the password, and errors and the server's log repeat names, hosts, user and database.
 func misread(dsn string, config *pgx.ConnConfig) bool {
 	for name, value := range config.RuntimeParams {
-		isKnown := name == "application_name" || name == "options" || reason(ignoredParameters, name) != ""
+		isKnown := slices.Contains(settingsWithNames, strings.ToLower(name)) || reason(ignoredParameters, name) != ""
 		isCustom := strings.Contains(name, ".")
-		endsAPassword := !isKnown && !isCustom && hostAndDatabase.MatchString(value) && queryInPassword.MatchString(dsn)
+		endsAPassword := !isKnown && !isCustom && strings.Contains(value, "@") && queryInPassword.MatchString(dsn)
 		if !settingName.MatchString(name) || input.IsDriverKey(name) || endsAPassword {
 			return true
 		}
