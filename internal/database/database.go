@@ -490,9 +490,6 @@ func (db DB) ReadSidecar(ctx context.Context, conn *pgx.Conn) (*checkpoint.Check
 	if db.Sidecar == "" || db.Sidecar.CheckWritable() != nil { // no bridge has kept it up to date
 		return nil, nil
 	}
-	if db.Sidecar.IsEmpty() {
-		return nil, nil
-	}
 	c, err := db.Sidecar.Read()
 	if err != nil {
 		return nil, hint.Errorf("let walferry's user read it. If it is damaged, and the slot was neither dropped nor advanced, delete it",
@@ -541,9 +538,9 @@ func (db DB) CompareSidecar(c *checkpoint.Checkpoint, slot *replication.Slot) er
 	}
 	gap.To = slot.ConfirmedFlush
 	gap.Reason = fmt.Sprintf("it is ahead of the checkpoint in %s; it was recreated, or somebody has advanced it", db.Sidecar)
-	return &sidecarGap{gap, "if walferry 0.10.0, or a walferry that writes to another file or disk, has read the slot last, nothing is missing: " +
-		"delete " + string(db.Sidecar) + ", because a repair would repeat events. " +
-		"Otherwise `walferry repair` publishes what the outbox tables still hold. To give up those events: `walferry run --accept-gap`"}
+	return &sidecarGap{gap, "`walferry repair` publishes what the outbox tables still hold. " +
+		"Only if walferry 0.10.0, or a walferry that writes to another file or disk, has read the slot last, nothing is missing: " +
+		"delete " + string(db.Sidecar) + " instead, because a repair would repeat events. To give up the events of the gap: `walferry run --accept-gap`"}
 }
 
 // sidecarGap is a gap with advice that works without a store.

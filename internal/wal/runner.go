@@ -770,9 +770,6 @@ func (r *Runner) followLeader(ctx context.Context, conn *pgx.Conn) error {
 				return err
 			}
 		}
-		if db.Sidecar.IsEmpty() {
-			return nil
-		}
 		c, err := db.Sidecar.Read()
 		switch {
 		case err != nil || c == nil:

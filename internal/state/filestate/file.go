@@ -25,8 +25,11 @@ const suffix = ".checkpoint"
 // Of returns the File beside a file of events.
 func Of(events string) File { return File(events + suffix) }
 
-// Read returns the checkpoint, or nil if the file does not exist.
+// Read returns the checkpoint, or nil if the file does not exist or is empty.
 func (f File) Read() (*checkpoint.Checkpoint, error) {
+	if f.IsEmpty() {
+		return nil, nil
+	}
 	value, err := os.ReadFile(string(f))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil

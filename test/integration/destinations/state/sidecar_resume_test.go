@@ -20,7 +20,7 @@ func TestTheHintForAFileThatComesBack(t *testing.T) {
 	f.catchUp()
 	f.writeTo("events")
 	f.write("a3")
-	f.Do(67, "run "+f.untilNow(), "nothing is missing: delete events.checkpoint")
+	f.Do(67, "run "+f.untilNow(), "hint: `walferry repair`", "nothing is missing: delete events.checkpoint")
 	f.Check(os.Remove(f.path("events.checkpoint")))
 	f.catchUp()
 	f.expect("events", "a1 a3")
