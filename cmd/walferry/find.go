@@ -158,7 +158,7 @@ func printEmpty(w io.Writer, reports []*find.Report, errs *shownErrors) {
 				others = append(others, r)
 			}
 		}
-		printf(w, "%s: no row, dead letter or record was found\n", strings.Join(names, ", "))
+		printf(w, "%s: no row, dead letter or record was found%s\n", strings.Join(names, ", "), reports[0].Scope())
 		printFindNotes(w, notes, errs)
 		reports = others
 	}

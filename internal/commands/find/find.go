@@ -84,7 +84,8 @@ func Run(ctx context.Context, o Options) (*Report, error) {
 		r.readKey(ctx)
 	}
 	if r.byKey && len(r.report.Events) == 0 {
-		r.report.Events = []*Event{{State: delivery.Unknown.String(), Reason: "no row, dead letter or record with this key was found" + r.haltSuffix()}}
+		reason := "no row, dead letter or record with this key was found" + r.report.Scope() + r.haltSuffix()
+		r.report.Events = []*Event{{State: delivery.Unknown.String(), Reason: reason}}
 		r.report.Empty = r.halt == nil
 		return &r.report, context.Cause(ctx)
 	}

@@ -22,6 +22,14 @@ type Report struct {
 	Empty bool `json:"-"`
 }
 
+// Scope continues the statement that nothing was found. It is "" if everything was looked at.
+func (r *Report) Scope() string {
+	if len(r.Notes) == 0 {
+		return ""
+	}
+	return " in what could be read"
+}
+
 // Known reports whether the state of any event is known.
 func (r *Report) Known() bool {
 	for _, e := range r.Events {

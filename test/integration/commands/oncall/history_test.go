@@ -78,5 +78,6 @@ func TestFindIsBriefAboutEntriesWithoutTheKey(t *testing.T) {
 	s.Do(1, "find 019ca8d6-9100-7000-8000-000000000003", "unknown", "no outbox table has")
 
 	s.Exec("ALTER TABLE users RENAME aggregateid TO other")
-	s.Do(0, "find --key 42", s.Name+"_users: no row", "cannot be read")
+	s.Do(0, "find --key 42", s.Name+"_bills: no row, dead letter or record was found\n",
+		s.Name+"_users: no row, dead letter or record was found in what could be read", "cannot be read")
 }
