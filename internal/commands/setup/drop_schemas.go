@@ -84,7 +84,7 @@ func (d *dropping) noteEmptySchemas(ctx context.Context) {
 	empty, _ := d.emptySchemas(ctx) // another drop may be removing them
 	for _, s := range empty {
 		if !s.mayDrop {
-			d.did("the empty schema " + s.entries.Schema + " stays, because it belongs to another role: run this again with --admin-dsn")
+			d.did("the empty schema " + s.entries.Schema + " stays, because it belongs to another role: run this again with the --admin-dsn of its owner or of a superuser")
 		}
 	}
 }
