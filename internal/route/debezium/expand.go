@@ -86,8 +86,14 @@ func same(a, b *schema) bool {
 	if a == b {
 		return true
 	}
-	return a.kind == b.kind && a.required == b.required && (a.kind != array || same(a.items, b.items)) &&
-		slices.EqualFunc(a.fields, b.fields, func(a, b field) bool { return a.name == b.name && same(a.schema, b.schema) })
+	if a.kind != b.kind || a.required != b.required {
+		return false
+	}
+	if a.kind == array {
+		return same(a.items, b.items)
+	}
+	sameField := func(a, b field) bool { return a.name == b.name && same(a.schema, b.schema) }
+	return slices.EqualFunc(a.fields, b.fields, sameField)
 }
 
 // fit reports whether v has the types that s says. It adds the fields that s lacks, at any depth; Debezium loses some of them.
