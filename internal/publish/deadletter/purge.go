@@ -33,7 +33,7 @@ func Purgeable(ctx context.Context, db database.DB, cutoff time.Time) (n int, _ 
 	if err == nil && n == 0 {
 		return 0, nil
 	}
-	// Without the right to purge, a refused scan is no failure.
+	// Without the right to purge, nothing depends on the scan, so its failure does not count.
 	if may, askErr := state.MayPurge(ctx, db.Letters); askErr != nil || !may {
 		return 0, askErr
 	}
