@@ -41,16 +41,34 @@ var settingName = regexp.MustCompile(`^[A-Za-z_[:^ascii:]][\w$.[:^ascii:]]*$`)
 // settingsWithNames may have an @ in their value. In another setting of a URL, it ends a password that has a / and a ?.
 var settingsWithNames = []string{
 	"application_name", "options", "role", "session_authorization", "search_path", "default_tablespace", "temp_tablespaces",
+	"lc_messages", "lc_monetary", "lc_numeric", "lc_time",
+}
+
+// parameterWithAt matches a parameter of a URL with an @ that is not written as %40. Its group is the name.
+var parameterWithAt = regexp.MustCompile(`[?&]([^?&=]*)=[^&]*@`)
+
+// passwordIsAParameter reports whether a URL has a setting whose @ can only be the end of a password.
+func passwordIsAParameter(dsn string, config *pgx.ConnConfig) bool {
+	if !queryInPassword.MatchString(dsn) {
+		return false
+	}
+	for _, match := range parameterWithAt.FindAllStringSubmatch(dsn, -1) {
+		name := match[1]
+		_, isSetting := config.RuntimeParams[name]
+		isKnown := slices.Contains(settingsWithNames, strings.ToLower(name)) || reason(ignoredParameters, name) != ""
+		isCustom := strings.Contains(name, ".")
+		if isSetting && !isKnown && !isCustom {
+			return true
+		}
+	}
+	return false
 }
 
 // misread reports whether pgx has put a piece of a connection string in a place where it makes no sense. pgx takes any text before an = for
 // the name of a setting. Such a piece may have the password, and errors and the server's log repeat names, hosts, user and database.
 func misread(dsn string, config *pgx.ConnConfig) bool {
-	for name, value := range config.RuntimeParams {
-		isKnown := slices.Contains(settingsWithNames, strings.ToLower(name)) || reason(ignoredParameters, name) != ""
-		isCustom := strings.Contains(name, ".")
-		endsAPassword := !isKnown && !isCustom && strings.Contains(value, "@") && queryInPassword.MatchString(dsn)
-		if !settingName.MatchString(name) || input.IsDriverKey(name) || endsAPassword {
+	for name := range config.RuntimeParams {
+		if !settingName.MatchString(name) || input.IsDriverKey(name) {
 			return true
 		}
 	}
@@ -64,5 +82,5 @@ func misread(dsn string, config *pgx.ConnConfig) bool {
 			return true
 		}
 	}
-	return false
+	return passwordIsAParameter(dsn, config)
 }

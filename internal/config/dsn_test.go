@@ -82,6 +82,7 @@ func TestConnectionStringsOfLibpqKeepTheirMeaning(t *testing.T) {
 		"postgres://me%40server:a?b@db:1/my@shop?password=a@b/c", "postgres://db/shop?user=me@server&ssl=true", "postgres://u:p+q@db?search_path=a",
 		"postgres://db:1/shop?role=me@corp", "postgres://db:1/shop?application_name=me@corp/a", "role=a@b/c", "postgres://db:1/shop?role=a%40b/c",
 		"postgres://db:1/shop?Role=a@b/c", "postgres://u:p@db/shop?search_path=me@corp,public", "postgres://db:1/shop?app.user=me@corp", "postgres://db:1/shop?a=b%40c",
+		"postgres://db:1/shop?lc_monetary=de_DE@euro", "postgres://db:1/shop?a=b%40c&user=me@server",
 	} {
 		want, err := pgx.ParseConfig(dsn)
 		if err != nil {
