@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgerrcode"
+
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/event"
@@ -167,6 +169,9 @@ func (q Letters) MayPurge(ctx context.Context) (may bool, err error) {
 	link := q.Store.link()
 	defer link.Close()
 	err = link.query(ctx, `select has_column_privilege('walferry_state.dead_letters', 'wal', 'UPDATE')`, nil, []any{&may}, nil)
+	if sqlState(err) == pgerrcode.InsufficientPrivilege { // on the schema
+		return false, nil
+	}
 	return may, err
 }
 

@@ -2,6 +2,7 @@ package rights_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"regexp"
 	"strings"
@@ -154,4 +155,18 @@ func TestAMissingReadIsKnownBeforeTheIncident(t *testing.T) {
 		return nil
 	})
 	n.Do(1, "repair --yes", "hint: grant the client READ")
+}
+
+func TestPruneWithoutARightOnTheSchemaOfTheState(t *testing.T) {
+	t.Parallel()
+	s := site.On(t, site.Postgres(t, servers.PostgresOptions{}))
+	const file = `
+databases: [{name: shop, dsn: '%s', slot: $NAME, publication: p, messages: {prefix: outbox}}]
+sink: {file: events}
+state: {store: postgres}`
+	s.Configure(fmt.Sprintf(file, s.DSN))
+	s.Do(0, "init")
+	s.Exec("CREATE ROLE pruner LOGIN")
+	s.Configure(fmt.Sprintf(file, strings.Replace(s.DSN, "//postgres@", "//pruner@", 1)))
+	s.Do(0, "prune --keep 1d", "no rows to prune")
 }
