@@ -7,6 +7,7 @@ package site
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"net/url"
@@ -186,8 +187,20 @@ func (s *Site) AwaitQuery(want, sql string, args ...any) {
 }
 
 // CaughtUp waits until the slot with the Site's name has confirmed all that is committed now.
-func (s *Site) CaughtUp() {
+// The slot stands still within a large transaction, so the events of the bridges count as progress too.
+func (s *Site) CaughtUp(bridges ...*Process) {
 	s.T.Helper()
 	now := s.Query("SELECT pg_logical_emit_message(true, 'site', '')")
-	s.AwaitQuery("0", "SELECT greatest($2 - confirmed_flush_lsn, 0) FROM pg_replication_slots WHERE slot_name = $1 AND confirmed_flush_lsn IS NOT NULL", s.Name, now)
+	const lagSQL = "SELECT greatest($2 - confirmed_flush_lsn, 0) FROM pg_replication_slots WHERE slot_name = $1 AND confirmed_flush_lsn IS NOT NULL"
+	Await(s.T, "the slot to catch up", func() error {
+		lag := s.Query(lagSQL, s.Name, now)
+		if lag == "0" {
+			return nil
+		}
+		progress := fmt.Sprintf("it is %q bytes behind", lag)
+		for _, p := range bridges {
+			progress += fmt.Sprintf(", after %v events", p.Status()["events"])
+		}
+		return errors.New(progress)
+	})
 }

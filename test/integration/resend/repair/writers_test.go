@@ -93,7 +93,7 @@ func TestNoCommandStopsWriters(t *testing.T) {
 		s.keys.Database = "audit: true"
 		s.start()
 		s.fill(20000)
-		s.CaughtUp()
+		s.CaughtUp(s.bridge)
 	}
 	polled := func(s *shop) {
 		s.Source = site.Marking

@@ -93,8 +93,8 @@ func (o *agedOutbox) withBridge(do func(*site.Process)) {
 // withBlindBridge calls do beside a bridge that has sent all rows, and cannot read any for its audit.
 func (o *agedOutbox) withBlindBridge(do func()) {
 	o.Exec("REVOKE SELECT ON outbox FROM " + o.Name)
-	o.withBridge(func(*site.Process) {
-		o.CaughtUp()
+	o.withBridge(func(bridge *site.Process) {
+		o.CaughtUp(bridge)
 		do()
 	})
 	o.Exec("GRANT SELECT ON outbox TO " + o.Name)
@@ -102,8 +102,8 @@ func (o *agedOutbox) withBlindBridge(do func()) {
 
 // sendAndAudit leaves a table whose rows are all verified.
 func (o *agedOutbox) sendAndAudit() {
-	o.withBridge(func(*site.Process) {
-		o.CaughtUp()
+	o.withBridge(func(bridge *site.Process) {
+		o.CaughtUp(bridge)
 		o.Do(0, "audit")
 	})
 }
