@@ -87,7 +87,7 @@ func TestReconcileSaysThatARetryWasLate(t *testing.T) {
 	d.Stream()
 	d.Configure("on_poison: dead_letter", "")
 	d.Stream()
-	d.Do(0, "dlq retry", "after later events")
+	d.Do(0, "dlq retry", "will follow any newer events of its key")
 	d.Do(0, "reconcile", "1 event first arrived after a later one")
 	d.Configure(world.Parking, "")
 	d.Stream()

@@ -94,7 +94,7 @@ func TestRowsThatPostgresCannotSendAreNamed(t *testing.T) {
 
 		w.Exec("DELETE FROM outbox WHERE id::int > 10; CREATE PUBLICATION walferry FOR TABLE outbox")
 		_, err := w.Commands().Recovering(t.Context(), recovery.Backfill, nil)
-		world.MustSay(t, world.AsError(t, err), bridge.Poison, "ctid '(0,1)'", "22P05", "delete it")
+		world.MustSay(t, world.AsError(t, err), bridge.Poison, "ctid '(0,1)'", "22P05", "correct the row")
 		w.Setup()
 		w.Postgres().ConfirmAll()
 		if r, _ := w.Commands().Reconcile(false); r.Total.Missing+r.Total.Unknown != 9 || r.Total.Unpublishable != 1 {
