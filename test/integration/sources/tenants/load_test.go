@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/site"
@@ -28,6 +29,7 @@ func TestAHundredTenantsComeAndGoUnderLoad(t *testing.T) {
 	// Each tenant is reset after lag more sign-ups, and dropped after as many again. Rounds follow the load, so that the bridge's checks, its
 	// audit and keep run between all steps.
 	const tenants, lag, eventsEachRound = 100, 12, 50
+	began := time.Now()
 	s := startSaaS(t, brokers.JetStream, "audit: true, keep: 1m", "busy", "quiet")
 	s.as("app", "ALTER TABLE tenant_busy.outbox ADD n serial")
 	load := s.Load("INSERT INTO tenant_busy.outbox (aggregatetype, aggregateid, payload, created_at) VALUES ('load', $1, $2, clock_timestamp())", 100)
@@ -61,7 +63,14 @@ func TestAHundredTenantsComeAndGoUnderLoad(t *testing.T) {
 	s.wantNoAlarm(command)
 	s.wantRows("quiet", "0")
 	s.signUp("quiet", "quiet2", false) // the other new tables may not outlive a run of keep
-	s.AwaitQuery("0", "SELECT count(*) FROM tenant_quiet.outbox")
+	// keep pauses four times as long as it has run, which on a busy machine is longer than site.Patience.
+	due := time.Now().Add(4 * time.Since(began))
+	site.Await(t, "a run of keep", func() error {
+		if s.Query("SELECT count(*) FROM tenant_quiet.outbox") != "0" {
+			return fmt.Errorf("it is due within %v", max(0, time.Until(due)).Round(time.Minute))
+		}
+		return nil
+	})
 
 	load.Prove(func() (payloads [][]byte) {
 		for _, m := range s.Broker.Messages() {
