@@ -28,6 +28,7 @@ type broker struct {
 	readable     bool // walferry can read it back
 	deduplicates bool // it drops an event that a bridge sends again after a crash
 	oneWriter    bool // commands publish only while no bridge runs
+	slow         bool // on a busy machine, it takes only some 30 events a second
 	// place is how `find` names the place of the nth message of the key a, from 1 on. It is nil if the broker is not readable.
 	place func(n int) string
 }

@@ -29,7 +29,11 @@ func TestReloadsAndPausesUnderLoad(t *testing.T) {
 func reloadAndPause(c *cell) {
 	c.open()
 	c.SetUp(site.Keys{Database: "drain_timeout: 59s"})
-	load, bridge := c.Load(site.InsertOutbox, 100), c.Run()
+	rate := 100
+	if c.slow { // a pause would time out behind a growing backlog
+		rate = 20
+	}
+	load, bridge := c.Load(site.InsertOutbox, rate), c.Run()
 	for n := range *reloads {
 		site.AwaitMore(bridge)
 		c.Use(site.Keys{Database: fmt.Sprintf("drain_timeout: %ds", 60+n)})

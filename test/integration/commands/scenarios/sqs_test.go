@@ -5,5 +5,5 @@ import (
 )
 
 func init() {
-	allBrokers = append(allBrokers, broker{name: "sqs", start: brokers.SQS, deduplicates: true})
+	allBrokers = append(allBrokers, broker{name: "sqs", start: brokers.SQS, deduplicates: true, slow: true})
 }
