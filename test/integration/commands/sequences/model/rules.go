@@ -38,6 +38,11 @@ const (
 // lateNotice is what a command prints if it breaks the order of a key.
 const lateNotice = "after later events"
 
+// saysLate also knows the words of dlq retry, which warns before it sends.
+func saysLate(output string) bool {
+	return strings.Contains(output, lateNotice) || strings.Contains(output, "follow any newer events")
+}
+
 // Observe adds o to the history, and returns the rules that it breaks.
 func (m *Model) Observe(o Observation) []Violation {
 	m.violations, m.fresh = nil, map[key]int{}
@@ -150,7 +155,7 @@ func (m *Model) judgeFirst(e *Event, r Record, o Observation) {
 		case m.Unordered && r.Path != Stream:
 		case own > e.N: // no notice excuses that
 			m.violate(Order, "%s first arrived (%s) after event %d, in the same step", e, r.Path, own)
-		case r.Path == Stream || !strings.Contains(o.Output, lateNotice):
+		case r.Path == Stream || !saysLate(o.Output):
 			m.violate(Order, "%s first arrived (%s) after event %d, and no command said %q", e, r.Path, later, lateNotice)
 		}
 	}

@@ -53,6 +53,7 @@ func TestRules(t *testing.T) {
 		{"reference to a small row", plain, seen{{Records: changed(2, reference)}}, []string{Invented}},
 		{"late", plain, seen{letter, {Records: records(Retry, 1)}}, []string{Order}},
 		{"late and said", plain, seen{letter, {Records: records(Retry, 1), Output: "1 came after later events"}, {Verdict: differ}}, nil},
+		{"late and announced", plain, seen{letter, {Records: records(Retry, 1), Output: "1 event will follow any newer events"}, {Verdict: differ}}, nil},
 		{"swapped by one command", plain, seen{{Records: records(Table, 2, 1), Output: lateNotice}}, []string{Order}},
 		{"swapped by the bridge", plain, seen{{Records: records(Stream, 2, 1), Output: lateNotice}}, []string{Order}},
 		{"late after a kill", plain, seen{{Records: append(records(Stream, 2), records(Table, 1)...), Output: lateNotice}}, nil},
