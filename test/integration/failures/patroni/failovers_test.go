@@ -200,9 +200,9 @@ func (s *stack) preventCopies() (allow func()) {
 func outageBeyondTheLimit(s *stack) {
 	thaw := brokers.Freeze(s.Site, s.Broker)
 	s.awaitCommit()
+	s.awaitSeries(`ALERTS{alertstate="firing", alertname="WalferryStalled"}`) // a lost slot would suppress it
 	s.writeWAL(limitMiB + 32)
 	s.on(s.standby()).Exec("CHECKPOINT")
 	s.awaitTrue(s.Site, "wal_status = 'lost' FROM pg_replication_slots WHERE slot_name = $1", s.Name)
-	s.awaitSeries(`ALERTS{alertstate="firing", alertname="WalferryStalled"}`)
 	thaw()
 }
