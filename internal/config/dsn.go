@@ -26,7 +26,7 @@ func parseDSN(text string) (config *pgx.ConnConfig, ignored []string, err error)
 	}
 	if misread(dsn, config) {
 		return nil, nil, errors.New("has a part that is not where it belongs, perhaps after an empty value or in another driver's spelling: write " +
-			input.DSNForm + ", or key=value pairs with spaces between them; a password with special characters is easier in password or password_file")
+			input.DSNForm + ", or key=value pairs with spaces between them; in a URL, write @ as %40; a password with special characters is easier in password or password_file")
 	}
 	ignored, err = clientParameters(config)
 	for _, name := range foreign {
@@ -38,14 +38,18 @@ func parseDSN(text string) (config *pgx.ConnConfig, ignored []string, err error)
 // settingName matches the names that Postgres allows for a setting, or for an option of its protocol.
 var settingName = regexp.MustCompile(`^[A-Za-z_[:^ascii:]][\w$.[:^ascii:]]*$`)
 
-// settingsWithNames may have an @ in their value. In another setting of a URL, it ends a password that has a / and a ?.
-var settingsWithNames = []string{
-	"application_name", "options", "role", "session_authorization", "search_path", "default_tablespace", "temp_tablespaces",
-	"lc_messages", "lc_monetary", "lc_numeric", "lc_time",
-}
+// In most settings of a URL, an @ ends a password that has a / and a ?. These are the exceptions.
+var (
+	settingsWithText = []string{"application_name", "options"}
+	// settingsWithNames may have an @, unless a / follows it as one follows a host.
+	settingsWithNames = []string{
+		"role", "session_authorization", "search_path", "default_tablespace", "temp_tablespaces",
+		"lc_messages", "lc_monetary", "lc_numeric", "lc_time",
+	}
+)
 
-// parameterWithAt matches a parameter of a URL with an @ that is not written as %40. Its group is the name.
-var parameterWithAt = regexp.MustCompile(`[?&]([^?&=]*)=[^&]*@`)
+// parameterWithAt matches a parameter of a URL with an @ that is not written as %40. Its groups are the name, and what follows the @.
+var parameterWithAt = regexp.MustCompile(`[?&]([^?&=]*)=[^&]*@([^&]*)`)
 
 // passwordIsAParameter reports whether a URL has a setting whose @ can only be the end of a password.
 func passwordIsAParameter(dsn string, config *pgx.ConnConfig) bool {
@@ -53,11 +57,12 @@ func passwordIsAParameter(dsn string, config *pgx.ConnConfig) bool {
 		return false
 	}
 	for _, match := range parameterWithAt.FindAllStringSubmatch(dsn, -1) {
-		name := match[1]
+		name, afterAt := match[1], match[2]
 		_, isSetting := config.RuntimeParams[name]
-		isKnown := slices.Contains(settingsWithNames, strings.ToLower(name)) || reason(ignoredParameters, name) != ""
+		isText := slices.Contains(settingsWithText, strings.ToLower(name)) || reason(ignoredParameters, name) != ""
+		isName := slices.Contains(settingsWithNames, strings.ToLower(name)) && !strings.Contains(afterAt, "/")
 		isCustom := strings.Contains(name, ".")
-		if isSetting && !isKnown && !isCustom {
+		if isSetting && !isText && !isName && !isCustom {
 			return true
 		}
 	}

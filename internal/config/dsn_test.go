@@ -81,7 +81,7 @@ func TestConnectionStringsOfLibpqKeepTheirMeaning(t *testing.T) {
 		"TimeZone=UTC host=db", "host=db app.url=postgres://a", "application_name=https://shop", "host=/run/a@b", "options='-c app.password=a'",
 		"postgres://me%40server:a?b@db:1/my@shop?password=a@b/c", "postgres://db/shop?user=me@server&ssl=true", "postgres://u:p+q@db?search_path=a",
 		"postgres://db:1/shop?role=me@corp", "postgres://db:1/shop?application_name=me@corp/a", "role=a@b/c", "postgres://db:1/shop?role=a%40b/c",
-		"postgres://db:1/shop?Role=a@b/c", "postgres://u:p@db/shop?search_path=me@corp,public", "postgres://db:1/shop?app.user=me@corp", "postgres://db:1/shop?a=b%40c",
+		"postgres://db:1/shop?Role=a/b@c", "postgres://u:p@db/shop?search_path=me@corp,public", "postgres://db:1/shop?app.user=me@corp", "postgres://db:1/shop?a=b%40c",
 		"postgres://db:1/shop?lc_monetary=de_DE@euro", "postgres://db:1/shop?a=b%40c&user=me@server",
 	} {
 		want, err := pgx.ParseConfig(dsn)
@@ -125,6 +125,7 @@ var refusedDSNs = map[string]string{
 	"postgres://app:12/s3cret@db/shop":                       "write @ as %40",
 	"postgres://app:12/s3cret?a=b@db":                        "write postgres://",
 	"postgres://app:12/s3cret?a=b@db:5432?sslmode=disable":   "write that @ as %40",
+	"postgres://app:12/s3cret?role=b@db/shop":                "write @ as %40",
 	"postgres://app:12/s3cret?a=b@db/shop":                   "write postgres://",
 	"postgres://app:s3cret@db/shop?sslaccept=strict":         "write sslmode",
 	`""`: "is blank",
