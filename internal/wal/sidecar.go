@@ -3,14 +3,68 @@ package wal
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/lib/wait"
 	"github.com/walferry/walferry/internal/table"
 	"github.com/walferry/walferry/replication"
 )
+
+// A file without a store has its checkpoint in database.DB.Sidecar. That only shows a gap, and
+// limits a repair. A session skips nothing by it, because it does not name its slot.
+
+// checkSidecar looks for a gap before the slot is taken. So an instance never holds a slot that it
+// will not continue, which followLeader relies on.
+func (r *Runner) checkSidecar(ctx context.Context, conn *pgx.Conn) error {
+	db := &r.outlet.DB
+	if db.Sidecar == "" {
+		return nil
+	}
+	slot, err := replication.ReadSlot(ctx, conn, db.Database.Slot)
+	if err != nil && !errors.Is(err, replication.ErrNoSlot) {
+		return err
+	}
+	if slot != nil && r.outlet.AcceptsGap {
+		return nil
+	}
+	return db.CheckSidecar(ctx, conn, slot)
+}
+
+// followLeader removes the checkpoint once another walferry has confirmed more. That instance has
+// another disk, or is an earlier version, so the checkpoint would look like a gap at a takeover.
+// It returns when the checkpoint is gone, the slot is free, or ctx ends.
+func (r *Runner) followLeader(ctx context.Context, conn *pgx.Conn) error {
+	db := &r.outlet.DB
+	var holder string
+	var isWalferry bool
+	for ; ctx.Err() == nil; wait.For(ctx, 250*time.Millisecond) {
+		slot, err := replication.ReadSlot(ctx, conn, db.Database.Slot)
+		if err != nil {
+			return err
+		}
+		if slot.Active && slot.ActivePID != holder {
+			holder = slot.ActivePID
+			if isWalferry, err = streamsForWalferry(ctx, conn, holder); err != nil {
+				return err
+			}
+		}
+		c, err := db.Sidecar.Read()
+		switch {
+		case err != nil || c == nil:
+			return err
+		case isWalferry && slot.ConfirmedFlush > c.Pos:
+			return db.Sidecar.Remove()
+		case !slot.Active:
+			return nil
+		}
+	}
+	return nil
+}
 
 // resumeSidecar lets the session write checkpoints from where the slot stands.
 func (s *session) resumeSidecar(ctx context.Context) error {
