@@ -17,6 +17,7 @@ import (
 	"github.com/walferry/walferry/internal/delivery/readers"
 	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/wal/catchup"
 	"github.com/walferry/walferry/replication"
 )
@@ -284,6 +285,31 @@ func (s retention) advanceOrphan(ctx context.Context, conn *pgx.Conn, status *mo
 func (s retention) needsNewSlot(err error) bool {
 	explained := s.promoted.Load() || s.replacing.Load()
 	return IsLost(err) || (explained && errors.Is(err, replication.ErrNoSlot))
+}
+
+// errPromoted is the cause of a slot that restore creates.
+var errPromoted = errors.New("the new primary has no retention slot")
+
+// restore creates the retention slot if a promotion has dropped its pending copy. Call it before the checkpoint is
+// replaced: only that checkpoint shows the next leader that no person has dropped the slot.
+//
+// So the first failure ends the session, as its connections may be lost. A lasting one must not stop the events, and is left to run.
+func (s retention) restore(ctx context.Context) error {
+	name := s.outlet.DB.Database.RetentionSlot()
+	if name == "" {
+		return nil
+	}
+	hasTried := s.promoted.Swap(true)
+	err := s.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error {
+		if _, err := replication.ReadSlot(ctx, conn, name); !errors.Is(err, replication.ErrNoSlot) {
+			return err
+		}
+		return s.replace(ctx, conn, errPromoted)
+	})
+	if err == nil || hasTried || errors.Is(err, ErrNoSpareSlot) {
+		return nil
+	}
+	return source.Restart(err)
 }
 
 // replace creates the retention slot, which is lost or missing as cause says, and logs where replays now begin.

@@ -171,10 +171,7 @@ func (s *session) notePromotion(ctx context.Context, found checkpoint.ServerStat
 	if err := RecordLostWAL(ctx, s.outlet.DB, s.output.Store, found); err != nil {
 		return err
 	}
-	if s.outlet.DB.Database.RetentionSlot() != "" {
-		s.runner.promoted.Store(true)
-	}
-	return nil
+	return retention{s.runner, s}.restore(ctx)
 }
 
 // resumeEvidence continues the totals, the streak and the memory of tables and

@@ -4,8 +4,11 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/walferry/walferry/internal/testkit/netfault"
 	"github.com/walferry/walferry/internal/testkit/servers"
+	"github.com/walferry/walferry/internal/testkit/site"
 )
 
 const (
@@ -85,6 +88,63 @@ func TestOnlyAPromotionBringsTheRetentionSlotBack(t *testing.T) {
 	p.Exec("SELECT pg_terminate_backend($1)", p.walsender())
 	bridge.AwaitOutput("the retention slot needs attention")
 	p.AwaitQuery("0", retentionExists)
+}
+
+// promotedWithoutRetentionSlot returns a pair whose new primary no instance has met yet.
+func promotedWithoutRetentionSlot(t *testing.T) *pair {
+	p := withStandby(newScene(t, options{pg: primaryOf(t, "18"), database: retains}))
+	bridge := p.lead()
+	p.awaitCopy()
+	bridge.Stop()
+	p.switchOver()
+	p.AwaitQuery("0", retentionExists)
+	return p
+}
+
+func TestTheNextLeaderAfterAPromotionCreatesTheRetentionSlot(t *testing.T) {
+	t.Parallel()
+	for name, interrupt := range map[string]func(*site.Process, *netfault.Proxy){
+		"the first is killed": func(first *site.Process, _ *netfault.Proxy) { first.Kill() },
+		"the first loses its connections": func(first *site.Process, link *netfault.Proxy) {
+			link.HangUp()
+			link.Reset()
+			first.AwaitState("waiting")
+			first.Stop()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p := promotedWithoutRetentionSlot(t)
+			link := netfault.NewProxy(t, addressOf(p.pg))
+			creates, release := link.HoldAt("pg_copy_logical_replication_slot")
+			defer release()
+			p.edit(addressOf(p.pg), link.Listener.Addr().String())
+			first := p.Run()
+			select {
+			case <-creates:
+			case <-time.After(site.Patience):
+				t.Fatalf("no slot is copied:\n%s", first.Output())
+			}
+			interrupt(first, link)
+
+			p.edit(link.Listener.Addr().String(), addressOf(p.pg))
+			p.lead()
+			p.AwaitQuery("1", retentionExists)
+		})
+	}
+}
+
+func TestAPromotedServerWithoutASpareSlotPublishes(t *testing.T) {
+	t.Parallel()
+	p := promotedWithoutRetentionSlot(t)
+	p.Exec(`SELECT pg_create_physical_replication_slot('filler' || n)
+		FROM generate_series(1, current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots)) n`)
+	bridge := p.lead()
+	bridge.AwaitOutput("there is no spare slot")
+
+	p.Exec("SELECT pg_drop_replication_slot('filler1')")
+	p.Exec("SELECT pg_terminate_backend($1)", p.walsender())
+	p.AwaitQuery("1", retentionExists)
 }
 
 func TestOnlyAServerThatShouldHaveACopyIsUnsafe(t *testing.T) {
