@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"strings"
 
 	"github.com/jackc/pgx/v5"
@@ -109,12 +108,10 @@ func (s *stack) awaitCopy() {
 	if !s.patroniCopies {
 		return
 	}
-	// A restart for the copy of another slot does not make Patroni judge this one again.
-	steps := regexp.MustCompile(`Copying logical slots \[[^]]*'` + s.Name + `'|` + s.Name + ` is safe to be used after a failover`)
 	s.await("Patroni to call its copy safe", func() error {
-		logged := steps.FindAllString(s.logOf(s.standby()), -1)
-		if len(logged) > 0 && strings.HasPrefix(logged[len(logged)-1], "Copying") {
-			return fmt.Errorf("it has logged only %q", logged)
+		log := s.logOf(s.standby())
+		if strings.LastIndex(log, s.Name+" is safe to be used after a failover") < strings.LastIndex(log, restarted) {
+			return errors.New("it does not")
 		}
 		return nil
 	})

@@ -46,6 +46,10 @@ func onEachVersion(t *testing.T, test func(s *stack, version string)) {
 	}
 }
 
+// reachFiveDigits uses up transaction IDs. Patroni 4.1 compares them as text, so it never calls a copy safe if they
+// pass 999 while it waits.
+const reachFiveDigits = "DO $$ BEGIN WHILE pg_current_xact_id() < '10000' LOOP COMMIT; END LOOP; END $$"
+
 func newStack(t *testing.T, version string) *stack {
 	at := &site.Site{T: t, Name: "walferry_shop", Dir: t.TempDir()}
 	at.Path = filepath.Join(at.Dir, "walferry.yaml")
@@ -58,6 +62,7 @@ func newStack(t *testing.T, version string) *stack {
 	t.Cleanup(func() { s.saveLogs(artifacts) })
 
 	s.DSN = superuser(cluster.PrimaryAddr(), "postgres")
+	s.Exec(reachFiveDigits)
 	s.Exec("CREATE DATABASE shop")
 	s.DSN = superuser(cluster.PrimaryAddr(), "shop")
 	s.Exec(createOrders)
