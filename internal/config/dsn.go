@@ -43,10 +43,13 @@ var (
 	settingsWithText = []string{"application_name", "options"}
 	// settingsWithNames may have an @, unless a / follows it as one follows a host.
 	settingsWithNames = []string{
-		"role", "session_authorization", "search_path", "default_tablespace", "temp_tablespaces",
+		"role", "session_authorization", "search_path", "default_tablespace", "temp_tablespaces", "default_text_search_config",
 		"lc_messages", "lc_monetary", "lc_numeric", "lc_time",
 	}
 )
+
+// userOfURL matches a URL up to the @ that ends its user and password.
+var userOfURL = regexp.MustCompile(`^postgres://[^/@]*@`)
 
 // parameterWithAt matches a parameter of a URL with an @ that is not written as %40. Its groups are the name, and what follows the @.
 var parameterWithAt = regexp.MustCompile(`[?&]([^?&=]*)=[^&]*@([^&]*)`)
@@ -56,7 +59,8 @@ func passwordIsAParameter(dsn string, config *pgx.ConnConfig) bool {
 	if !queryInPassword.MatchString(dsn) {
 		return false
 	}
-	for _, match := range parameterWithAt.FindAllStringSubmatch(dsn, -1) {
+	afterUser := userOfURL.ReplaceAllString(dsn, "")
+	for _, match := range parameterWithAt.FindAllStringSubmatch(afterUser, -1) {
 		name, afterAt := match[1], match[2]
 		_, isSetting := config.RuntimeParams[name]
 		isText := slices.Contains(settingsWithText, strings.ToLower(name)) || reason(ignoredParameters, name) != ""

@@ -83,6 +83,7 @@ func TestConnectionStringsOfLibpqKeepTheirMeaning(t *testing.T) {
 		"postgres://db:1/shop?role=me@corp", "postgres://db:1/shop?application_name=me@corp/a", "role=a@b/c", "postgres://db:1/shop?role=a%40b/c",
 		"postgres://db:1/shop?Role=a/b@c", "postgres://u:p@db/shop?search_path=me@corp,public", "postgres://db:1/shop?app.user=me@corp", "postgres://db:1/shop?a=b%40c",
 		"postgres://db:1/shop?lc_monetary=de_DE@euro", "postgres://db:1/shop?a=b%40c&user=me@server",
+		"postgres://u:a&timezone=b@db/shop?timezone=UTC&application_name=a@b", "postgres://u@db/shop?default_text_search_config=%22me@corp%22.en",
 	} {
 		want, err := pgx.ParseConfig(dsn)
 		if err != nil {
