@@ -168,7 +168,8 @@ func (q Letters) Expired(ctx context.Context) (deleted int64, err error) {
 func (q Letters) MayPurge(ctx context.Context) (may bool, err error) {
 	link := q.Store.link()
 	defer link.Close()
-	err = link.query(ctx, `select has_column_privilege('walferry_state.dead_letters', 'wal', 'UPDATE')`, nil, []any{&may}, nil)
+	err = link.query(ctx, `select has_column_privilege('walferry_state.dead_letters', 'wal', 'SELECT')
+		and has_column_privilege('walferry_state.dead_letters', 'wal', 'UPDATE')`, nil, []any{&may}, nil)
 	if sqlState(err) == pgerrcode.InsufficientPrivilege { // on the schema
 		return false, nil
 	}

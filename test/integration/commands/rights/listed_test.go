@@ -169,4 +169,8 @@ state: {store: postgres}`
 	s.Exec("CREATE ROLE pruner LOGIN")
 	s.Configure(fmt.Sprintf(file, strings.Replace(s.DSN, "//postgres@", "//pruner@", 1)))
 	s.Do(0, "prune --keep 1d", "no rows to prune")
+
+	s.Exec(`GRANT USAGE ON SCHEMA walferry_state TO pruner; GRANT SELECT ON ALL TABLES IN SCHEMA walferry_state TO pruner;
+		REVOKE SELECT ON walferry_state.dead_letters FROM pruner; GRANT UPDATE ON walferry_state.dead_letters TO pruner`)
+	s.Do(0, "prune --keep 1d", "no rows to prune")
 }
