@@ -290,6 +290,9 @@ func (s retention) needsNewSlot(err error) bool {
 // errPromoted is the cause of a slot that restore creates.
 var errPromoted = errors.New("the new primary has no retention slot")
 
+// restoreTimeout limits how long events wait for the connections of restore, which a full proxy may queue.
+const restoreTimeout = 5 * time.Second
+
 // restore creates the retention slot if a promotion has dropped its pending copy. Call it before the checkpoint is
 // replaced: only that checkpoint shows the next leader that no person has dropped the slot.
 //
@@ -300,14 +303,18 @@ func (s retention) restore(ctx context.Context) error {
 		return nil
 	}
 	hasTried := s.promoted.Swap(true)
-	err := s.outlet.DB.PG.With(ctx, func(conn *pgx.Conn) error {
-		if _, err := replication.ReadSlot(ctx, conn, name); !errors.Is(err, replication.ErrNoSlot) {
+	limited, cancel := context.WithTimeout(ctx, restoreTimeout)
+	defer cancel()
+	err := s.outlet.DB.PG.With(limited, func(conn *pgx.Conn) error {
+		if _, err := replication.ReadSlot(limited, conn, name); !errors.Is(err, replication.ErrNoSlot) {
 			return err
 		}
-		return s.replace(ctx, conn, errPromoted)
+		return s.replace(limited, conn, errPromoted)
 	})
-	if err == nil || hasTried || errors.Is(err, ErrNoSpareSlot) {
-		return nil
+	timedOut := limited.Err() != nil || errors.Is(err, context.DeadlineExceeded)
+	mayLast := hasTried || timedOut || errors.Is(err, ErrNoSpareSlot)
+	if err == nil || mayLast {
+		return ctx.Err()
 	}
 	return source.Restart(err)
 }

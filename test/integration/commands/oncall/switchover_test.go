@@ -1,8 +1,11 @@
 package oncall
 
 import (
+	"bytes"
+	"net"
 	"os"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -145,6 +148,28 @@ func TestAPromotedServerWithoutASpareSlotPublishes(t *testing.T) {
 	p.Exec("SELECT pg_drop_replication_slot('filler1')")
 	p.Exec("SELECT pg_terminate_backend($1)", p.walsender())
 	p.AwaitQuery("1", retentionExists)
+}
+
+func TestAPromotedServerBehindAFullProxyPublishes(t *testing.T) {
+	t.Parallel()
+	p := promotedWithoutRetentionSlot(t)
+	link := netfault.NewProxy(t, addressOf(p.pg))
+	var streams atomic.Bool
+	link.Mu.Lock()
+	link.Carry = func(to net.Conn, chunk []byte, _ bool) error {
+		if bytes.Contains(chunk, []byte("START_REPLICATION")) {
+			streams.Store(true)
+		}
+		if opensWalsender := bytes.Contains(chunk, []byte("replication\x00database")); opensWalsender && streams.Load() {
+			return nil
+		}
+		_, err := to.Write(chunk)
+		return err
+	}
+	link.Mu.Unlock()
+	p.edit(addressOf(p.pg), link.Listener.Addr().String())
+	p.lead()
+	p.AwaitQuery("0", retentionExists)
 }
 
 func TestOnlyAServerThatShouldHaveACopyIsUnsafe(t *testing.T) {
