@@ -329,6 +329,9 @@ func (s retention) replace(ctx context.Context, conn *pgx.Conn, cause error) err
 	if err != nil {
 		return fmt.Errorf("%w, and a new one could not be created yet: %w", cause, err)
 	}
+	// The copy may have outlasted ctx, and nothing else would log it.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), restoreTimeout)
+	defer cancel()
 	slot, err := replication.ReadSlot(ctx, conn, db.Database.RetentionSlot())
 	if err != nil {
 		return err

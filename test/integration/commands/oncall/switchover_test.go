@@ -137,6 +137,24 @@ func TestTheNextLeaderAfterAPromotionCreatesTheRetentionSlot(t *testing.T) {
 	}
 }
 
+func TestARetentionSlotThatIsCopiedSlowlyIsLogged(t *testing.T) {
+	t.Parallel()
+	const longerThanTheWaitForConnections = 6 * time.Second
+	p := promotedWithoutRetentionSlot(t)
+	link := netfault.NewProxy(t, addressOf(p.pg))
+	creates, release := link.HoldAt("pg_copy_logical_replication_slot")
+	go func() {
+		defer release()
+		select {
+		case <-creates:
+			<-time.After(longerThanTheWaitForConnections)
+		case <-t.Context().Done():
+		}
+	}()
+	p.edit(addressOf(p.pg), link.Listener.Addr().String())
+	p.lead().AwaitOutput("replays_from")
+}
+
 func TestAPromotedServerWithoutASpareSlotPublishes(t *testing.T) {
 	t.Parallel()
 	p := promotedWithoutRetentionSlot(t)
