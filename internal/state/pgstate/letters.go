@@ -168,7 +168,8 @@ func (q Letters) Expired(ctx context.Context) (deleted int64, err error) {
 func (q Letters) MayPurge(ctx context.Context) (may bool, err error) {
 	link := q.Store.link()
 	defer link.Close()
-	err = link.query(ctx, `select has_column_privilege('walferry_state.dead_letters', 'wal', 'SELECT')
+	err = link.query(ctx, `select has_table_privilege('walferry_state.checkpoints', 'SELECT')
+		and has_table_privilege('walferry_state.dead_letters', 'SELECT')
 		and has_column_privilege('walferry_state.dead_letters', 'wal', 'UPDATE')`, nil, []any{&may}, nil)
 	if sqlState(err) == pgerrcode.InsufficientPrivilege { // on the schema
 		return false, nil
@@ -186,10 +187,12 @@ func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n 
 		if len(names) == 0 {
 			return nil
 		}
+		var updated int // row-level security may allow fewer
 		err := link.query(ctx, `with purged as (update walferry_state.dead_letters l set wal = t.stub
-			from unnest($1::bytea[], $2::bytea[]) as t(name, stub) where l.name = t.name and outcome <> '') select `+durably, []any{names, stubs}, []any{nil}, nil)
+			from unnest($1::bytea[], $2::bytea[]) as t(name, stub) where l.name = t.name and outcome <> '' returning 1)
+			select (select count(*) from purged), `+durably, []any{names, stubs}, []any{&updated, nil}, nil)
 		if err == nil {
-			n.Letters += len(names)
+			n.Letters += updated
 			names, stubs = nil, nil
 		}
 		return err

@@ -55,3 +55,44 @@ sink: {nats: {url: '`+w.URL()+`', stream: {name: $STREAM}}}`, "$STREAM", w.name)
 	s.Run().AwaitOutput("deleted the events of 1 closed dead letter")
 	s.AwaitQuery("open young", `SELECT string_agg(substring(encode(wal, 'escape') FROM 'secret (\w+)'), ' ' ORDER BY number) FROM walferry_state.dead_letters`)
 }
+
+func TestPrunePurgesOnlyWhatItsRoleMay(t *testing.T) {
+	t.Parallel()
+	const allRights = "GRANT ALL ON ALL TABLES IN SCHEMA walferry_state TO $ROLE;"
+	for name, c := range map[string]struct {
+		rights string
+		purges bool
+	}{
+		"all rights":     {allRights, true},
+		"no checkpoints": {allRights + "REVOKE ALL ON walferry_state.checkpoints FROM $ROLE", false},
+		"one column": {allRights + `REVOKE ALL ON walferry_state.dead_letters FROM $ROLE;
+			GRANT SELECT (wal), UPDATE (wal) ON walferry_state.dead_letters TO $ROLE`, false},
+		"a policy for reading": {allRights + `ALTER TABLE walferry_state.dead_letters ENABLE ROW LEVEL SECURITY;
+			CREATE POLICY reads ON walferry_state.dead_letters FOR SELECT USING (true)`, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w, s := shared(t), site.New(t)
+			file := strings.ReplaceAll(`
+databases: [{name: shop, dsn: '$DSN', slot: $NAME, publication: p, messages: {prefix: events, topic: '$STREAM.{aggregatetype}', on_poison: dead_letter}}]
+state: {store: postgres}
+sink: {nats: {url: '`+w.URL()+`', stream: {name: $STREAM}}}`, "$STREAM", w.name)
+			s.Configure(file)
+			s.Do(0, "init")
+			bridge := s.Run()
+			s.Exec(`SELECT pg_logical_emit_message(true, 'events', '{"id": "a", "aggregatetype": "a..b", "aggregateid": "k", "payload": "secret"}')`)
+			s.AwaitDo(0, "dlq discard a")
+			bridge.Stop()
+
+			role := s.Name + "_pruner"
+			s.Exec(strings.ReplaceAll("CREATE ROLE $ROLE LOGIN; GRANT USAGE ON SCHEMA walferry_state TO $ROLE;"+c.rights, "$ROLE", role))
+			s.Configure(strings.Replace(file, "$DSN", strings.Replace(s.DSN, "//postgres@", "//"+role+"@", 1), 1))
+			said := s.Do(0, "prune --keep 1ms")
+			saysSo := strings.Contains(said, "deleted the events of")
+			isPurged := s.Query("SELECT position('secret' IN wal) = 0 FROM walferry_state.dead_letters") == "true"
+			if saysSo != c.purges || isPurged != c.purges {
+				t.Errorf("the letter is purged: %t, want %t. prune says: %s", isPurged, c.purges, said)
+			}
+		})
+	}
+}
