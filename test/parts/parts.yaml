@@ -282,6 +282,7 @@
   flags: -parallel 4
   runs:
     - {in: test/integration/scale/*, tags: browser}
+    - {in: test/integration/scale/bounds, alone: true, tests: TestClosedLettersInKafkaAreReadOnce}
 
 - name: deploy
   level: regression
