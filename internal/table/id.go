@@ -78,6 +78,28 @@ func WithKey(ctx context.Context, s *Snapshot, q Query, key []byte) (Query, erro
 	return q.And(strings.Join(equalities, " or ")), nil
 }
 
+// WithLaterOfKeys returns a query for the rows of chosen, and for each row of all that follows one
+// of those with the same aggregate ID. chosen must select a part of the rows of all.
+func (s *Snapshot) WithLaterOfKeys(ctx context.Context, all, chosen Query) (Query, error) {
+	only, err := s.only(ctx, all)
+	if err != nil {
+		return all, s.failed(ctx, all, err)
+	}
+
+	key := "pg_catalog.format('%s', " + column(all.Table.Columns[decode.RoleAggregateID].Name) + `) collate "C"`
+	order := s.orderKeys(all)[0]
+	terms := []sortKey{{sql: key}, order}
+	firstOfEachKey := "select distinct on (" + key + ") " + key + ", " + order.sql + s.from(chosen, only) +
+		orderBy(terms, func(i int) string { return terms[i].sql })
+
+	sortsAsNull := order.sql + " is null" // a NULL is after every value
+	if order.nullsFirst {
+		sortsAsNull = "f.place is null"
+	}
+	follows := "f.key = " + key + " and (" + order.sql + " operator(pg_catalog.>=) f.place or " + sortsAsNull + ")"
+	return all.And("exists (select from (" + firstOfEachKey + ") as f(key, place) where " + follows + ")"), nil
+}
+
 var uuid = regexp.MustCompile(`(?i)^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 
 // SameID reports whether two texts are the same id. A UUID may be in either case.
