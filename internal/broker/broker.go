@@ -32,6 +32,9 @@ type Traits struct {
 	Sequenced bool
 	// SeparatesPrefixes is true if events whose topics have a prefix never reach the consumers of the topics without it. A replay needs that.
 	SeparatesPrefixes bool
+	// DropsRepeats is true if consumers may not get an event that the bridge sends again after a crash,
+	// because the destination knows its ID. A replayed event has another ID.
+	DropsRepeats bool
 }
 
 // Lingering is a Broker whose sinks hold events to fill a batch, until Sink.FlushLinger or for at most Linger.

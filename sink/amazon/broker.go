@@ -160,7 +160,7 @@ func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
 
 // Traits implements broker.Broker. The sender gives a replay only to targets whose patterns spell out its prefix.
 func (b Broker) Traits() broker.Traits {
-	return broker.Traits{Name: b.service().key, SeparatesPrefixes: true}
+	return broker.Traits{Name: b.service().key, SeparatesPrefixes: true, DropsRepeats: true}
 }
 
 const (

@@ -89,7 +89,7 @@ func (Broker) Classify(err error) (class sink.Class, hint string, ok bool) {
 
 // Traits implements broker.Broker.
 func (Broker) Traits() broker.Traits {
-	return broker.Traits{Name: "sink.webhook", SeparatesPrefixes: true}
+	return broker.Traits{Name: "sink.webhook", SeparatesPrefixes: true, DropsRepeats: true}
 }
 
 const (

@@ -62,7 +62,7 @@ type Broker struct {
 
 // Traits implements broker.Broker.
 func (b Broker) Traits() broker.Traits {
-	return broker.Traits{Name: "NATS at " + strings.Join(b.Servers(), ","), Sequenced: true, SeparatesPrefixes: true}
+	return broker.Traits{Name: "NATS at " + strings.Join(b.Servers(), ","), Sequenced: true, SeparatesPrefixes: true, DropsRepeats: true}
 }
 
 // headerRoom is what a message needs besides the bytes that sink.max_record counts: the names of its headers, its id and its position.
