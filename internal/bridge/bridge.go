@@ -739,7 +739,7 @@ func (b *Bridge) runUnlessPaused(stop context.Context, session func(stop context
 func (b *Bridge) enterPause(why error) {
 	b.monitor.Update(func(r *monitor.Record) {
 		if r.State != monitor.Paused {
-			b.options.Log.Warn().Str("hint", state.ResumeHint).Msg(why.Error())
+			b.options.Log.Warn().Str("hint", r.Pause.Hint()).Msg(why.Error())
 		}
 		r.Enter(monitor.Paused)
 		r.Hint, r.Holder = state.ResumeHint, ""

@@ -35,7 +35,7 @@ const (
 	// ProgressCopyKey reveals a restore of a polled database, and stays after a switch to the WAL. It has fixed fields,
 	// of which system_id and timeline are optional.
 	ProgressCopyKey Key = "/poll/1"
-	// PauseKey has a Pause, whose reason has at most 200 bytes.
+	// PauseKey has a Pause, whose reason has at most 200 bytes. That of a replay also has its arguments.
 	PauseKey Key = "/pause/1"
 	// LettersKey changes when a command has made dead letters, so that the bridge reads the parked keys again. It has one position.
 	LettersKey Key = "/letters/1"

@@ -542,7 +542,7 @@ func (r *run) whyWaiting(e *Event) string {
 		why = append(why, "the bridge has halted before event "+r.halt.Position+": `walferry dlq show` says why")
 	}
 	if pause := state.PauseOf(r.values, r.DB.CheckpointKey()); pause != nil {
-		why = append(why, "the bridge is "+pause.String()+": "+state.ResumeHint)
+		why = append(why, "the bridge is "+pause.String()+": "+pause.Hint())
 	}
 	if why == nil {
 		return "no checkpoint covers it yet: `walferry status` says what the bridge does"

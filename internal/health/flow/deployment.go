@@ -100,8 +100,19 @@ func (d Deployment) run(effect string, words ...string) advice {
 	return advice{Step{Command: d.command(words...)}, "`walferry " + line(words) + "`" + effect}
 }
 
-func (d Deployment) resume() advice {
-	return advice{Step{Command: d.command("resume")}, state.ResumeHint}
+// resume advises the end of a pause, which may be nil if it is not known.
+func (d Deployment) resume(p *state.Pause) advice {
+	command := d.command("resume")
+	switch {
+	case p == nil || p.Replay == nil:
+	case slices.Contains(p.Replay.Arguments, "--key"): // only a person knows the key
+		return action(p.Hint())
+	case slices.Contains(p.Replay.Arguments, "--database"):
+		command = append([]string{"walferry"}, p.Replay.Arguments...)
+	default:
+		command = d.command(p.Replay.Arguments...)
+	}
+	return advice{Step{Command: command}, p.Hint()}
 }
 
 func (d Deployment) replaceSlot() advice {

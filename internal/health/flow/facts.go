@@ -9,6 +9,7 @@ import (
 
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/quote"
+	"github.com/walferry/walferry/internal/state"
 )
 
 // Facts is all that a caller of Judge knows about one database. Each part that is a pointer may be nil.
@@ -22,6 +23,8 @@ type Facts struct {
 	Instance *Instance
 	// Inquiry is what a command has found out from the servers.
 	Inquiry *Inquiry
+	// Pause is the stored pause. It decides only what ends the verdict Paused.
+	Pause *state.Pause
 }
 
 // Watch is what a Watcher has seen. It has samples, unless Problem or Dropped is set.
@@ -325,6 +328,9 @@ func Judge(f Facts) *Judgement {
 	if f.Inquiry != nil {
 		j = f.byInquiry(j)
 	}
+	if j.Is(Paused) && f.Pause != nil { // a told verdict may be from before the pause has changed hands
+		j = j.advising(f.resume(f.Pause))
+	}
 	return f.withFailingEvent(j)
 }
 
@@ -353,7 +359,7 @@ func unknown(reason string) *Judgement { return &Judgement{Verdict: Unknown, Rea
 
 func flowing() *Judgement { return &Judgement{Verdict: Flowing} }
 
-func (f *Facts) paused() *Judgement { return (&Judgement{Verdict: Paused}).advising(f.resume()) }
+func (f *Facts) paused() *Judgement { return (&Judgement{Verdict: Paused}).advising(f.resume(f.Pause)) }
 
 // lost returns the verdict on a slot that is invalidated, or else dropped.
 func (f *Facts) lost(invalidated bool) *Judgement {

@@ -2,6 +2,7 @@ package monitor
 
 import (
 	"encoding/json"
+	"slices"
 	"time"
 
 	"github.com/walferry/walferry/internal/checkpoint"
@@ -33,6 +34,7 @@ type Stored struct {
 	Moved     time.Time    // the earliest time since which events are known not to have moved, or zero
 	Instances state.Values // see state.OfInstances
 	LostWAL   state.LostRanges
+	Replays   []state.Replay // those on the cluster of the checkpoint
 	// Acknowledged is the number of events in the latest record of a leader, if that says that they flow.
 	Acknowledged int64
 }
@@ -45,6 +47,8 @@ func StoredOf(values state.Values, base string, passed *checkpoint.Checkpoint) *
 	var times []time.Time
 	if passed != nil {
 		times = append(times, passed.Time)
+		ofAnotherCluster := func(r state.Replay) bool { return r.SystemID != passed.SystemID }
+		s.Replays = slices.DeleteFunc(state.ReplaysIn(values, base), ofAnotherCluster)
 	}
 	if p := state.PauseOf(values, base); p != nil {
 		times = append(times, p.Since)

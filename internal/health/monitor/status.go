@@ -180,7 +180,7 @@ func (s *Status) facts() flow.Facts {
 		i.Halt = &flow.Halt{Reason: cmp.Or(s.LastError, s.Reason), Hint: s.Hint}
 	}
 	deployment := cmp.Or(s.Local.Deployment, flow.Deployment{Database: s.Database})
-	return flow.Facts{Deployment: deployment, Told: s.Progress, Instance: i}
+	return flow.Facts{Deployment: deployment, Told: s.Progress, Instance: i, Pause: s.Pause}
 }
 
 func (s *Status) session() *flow.Session {
