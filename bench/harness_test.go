@@ -158,7 +158,7 @@ func TestWalferryConfig(t *testing.T) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	cfg, err := config.LoadFor("", path)
+	cfg, err := config.LoadFor(nil, path)
 	if err != nil {
 		t.Fatal(err)
 	}

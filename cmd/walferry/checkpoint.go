@@ -10,6 +10,7 @@ import (
 	"text/tabwriter"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/walferry/walferry/internal/checkpoint"
@@ -17,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/source"
 )
 
@@ -38,8 +40,9 @@ func checkpointListCommand(p *process) *command {
 	cmd := p.newCommand(&cobra.Command{
 		Use:   "list",
 		Short: "List past and saved checkpoints",
-		Long: "List the saved checkpoints, and the LSN that each database had reached in the past: for every minute of the last two hours, and every " +
-			"ten minutes of the week before. `walferry replay window` shows which of them can be replayed.",
+		Long: "List the saved checkpoints, the oldest first, and whether the WAL or only the table can replay each.\n\n" +
+			"Then list the LSN that each database had reached in the past: for every minute of the last two hours, and every " +
+			"ten minutes of the week before. `walferry replay window` shows which of those can be replayed.",
 		Example: "  walferry checkpoint list\n" +
 			"  walferry checkpoint list --database shop --json",
 		Args: noArgs,
@@ -49,6 +52,9 @@ func checkpointListCommand(p *process) *command {
 		p, err := replay.ReadPositions(ctx, db)
 		if err != nil {
 			return err
+		}
+		if err := replay.FindReach(ctx, db, p.Saved); err != nil {
+			printf(textErr(cmd), "%s: warning: Postgres has not told which WAL it keeps: %v\n", db.Database.Name, err)
 		}
 		if out.on {
 			return out.line(p)
@@ -61,13 +67,29 @@ func checkpointListCommand(p *process) *command {
 func printPositions(out io.Writer, p *replay.Positions) error {
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
 	printf(w, "%s\n", p.Database)
+	oldestFirst := func(a, b replay.Saved) int { return a.Checkpoint.Time.Compare(b.Checkpoint.Time) }
+	for _, s := range slices.SortedStableFunc(slices.Values(p.Saved), oldestFirst) {
+		printf(w, "  %s\t%s\t%s\t%s\n", s.Checkpoint.Time.UTC().Format(time.RFC3339), s.Checkpoint.Pos, s.Name, reachOf(s))
+	}
 	for _, e := range p.Index {
 		printf(w, "  %s\t%s\t\n", e.Time.UTC().Format(time.RFC3339), e.Pos)
 	}
-	for _, s := range p.Saved {
-		printf(w, "  %s\t%s\t%s\n", s.Checkpoint.Time.UTC().Format(time.RFC3339), s.Checkpoint.Pos, s.Name)
-	}
 	return w.Flush()
+}
+
+// reachOf says from what a saved checkpoint can be replayed.
+func reachOf(s replay.Saved) string {
+	switch {
+	case s.Reach == replay.OnlyInTable:
+		return "table only"
+	case s.Reach != replay.InWAL:
+		return "unknown"
+	case s.Room == nil:
+		return "WAL"
+	case *s.Room == 0:
+		return "WAL, about to expire"
+	}
+	return "WAL, " + humanize.IBytes(uint64(*s.Room)) + " left"
 }
 
 // namedCheckpoint is the result of `walferry checkpoint show` and `save`.
@@ -128,24 +150,43 @@ func checkpointSaveCommand(p *process) *command {
 				"Set retain.max_bytes, run `walferry init` and `walferry reload`, and then save the checkpoint again with --replace to replay all events\n",
 				db.Database.Name, name)
 		} else {
-			printf(textErr(cmd), "%s: you can replay from here for %s\n", db.Database.Name, retainedFor(db.Database.Retain))
+			sayTo(textErr(cmd), db.Database.Name)(prospectOf(ctx, db, replay.Saved{Name: name, Checkpoint: c}))
 		}
 		return out.line(namedCheckpoint{db.Database.Name, name, c})
 	})
 	return cmd
 }
 
-// retainedFor says how long the WAL after a new checkpoint is kept.
-func retainedFor(r config.Retain) string {
-	age := strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(r.MaxAge.String())
-	size := r.MaxBytes.String() + " of WAL"
+// prospectOf says for how long a checkpoint that was just saved can be replayed from the WAL.
+func prospectOf(ctx context.Context, db database.DB, s replay.Saved) string {
+	found := []replay.Saved{s}
+	err := replay.FindReach(ctx, db, found)
+	s = found[0]
+
+	limits := db.Database.Retain
+	fromTable := "`walferry replay --from-table --from " + quote.Word(s.Name) + "` sends the rows that the outbox tables still hold"
 	switch {
-	case r.MaxBytes == 0:
-		return age
-	case r.MaxAge == 0:
-		return "the next " + size
+	case err != nil:
+		return fmt.Sprintf("warning: it is not known for how long you can replay from here, because Postgres has not told which WAL it keeps: %v", err)
+	case s.Reach == replay.OnlyInTable:
+		return "warning: the retention slot does not have the WAL after it. " + fromTable
+	case s.Room == nil:
+		return "you can replay from here for " + shortDuration(limits.MaxAge)
+	case *s.Room == 0:
+		return "warning: no room is left for the WAL after it, because walferry is further behind than the WAL that is kept for replays. " +
+			"That WAL goes as soon as walferry catches up, unless you raise retain.max_bytes first. Afterwards, " + fromTable
 	}
-	return age + " or " + size + ", whichever ends first"
+
+	size := humanize.IBytes(uint64(*s.Room)) + " of WAL"
+	if limits.MaxAge == 0 {
+		return "you can replay from here for the next " + size
+	}
+	return "you can replay from here for " + shortDuration(limits.MaxAge) + " or the next " + size + ", whichever ends first"
+}
+
+// shortDuration leaves out the minutes and seconds that are zero.
+func shortDuration(d time.Duration) string {
+	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(d.String())
 }
 
 func checkpointForgetCommand(p *process) *command {
@@ -197,7 +238,9 @@ func oneName(cmd *cobra.Command, args []string) error {
 // onCheckpoints completes a command about checkpoints. It calls do for each chosen database, but leaves out those that are polled. arg is the
 // command's positional argument, if it has one.
 func onCheckpoints(cmd *command, do func(ctx context.Context, db database.DB, w io.Writer, arg string) error) {
-	choiceFlags(cmd)
+	if cmd.Flag("database") == nil {
+		choiceFlags(cmd)
+	}
 	timeout := timeoutFlag(cmd, time.Minute)
 	cmd.RunE = func(_ *cobra.Command, args []string) error {
 		cfg, databases, err := chosen(cmd, needsState)

@@ -54,7 +54,7 @@ func dlqListCommand(p *process) *command {
 		failures := forEach(cmd, databases, *timeout, func(ctx context.Context, db config.Database) error {
 			l := lists[db.Name]
 			var err error
-			if chosenName(cmd) != "" && topic == "" {
+			if len(chosenNames(cmd)) > 0 && topic == "" {
 				err = dlq.ListOpen(ctx, l.DB.Letters, show)
 			} else {
 				deleted, err = dlq.List(ctx, l.DB, topic, show)

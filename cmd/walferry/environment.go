@@ -78,18 +78,18 @@ func sourceName(path string) string {
 	return path
 }
 
-// readConfig reads the configuration that a value of --config stands for. entry is that of config.ParseFor.
-func readConfig(path, entry string) (cfg *config.Config, err error) {
+// readConfig reads the configuration that a value of --config stands for. entries are those of config.ParseFor.
+func readConfig(path string, entries []string) (cfg *config.Config, err error) {
 	switch path {
 	case fromEnvironment:
 		cfg, err = confignew.FromEnvironment(os.LookupEnv)
 	case fromStdin:
 		var data []byte
 		if data, err = input.Read(sourceName(path), os.Stdin); err == nil {
-			cfg, err = config.ParseFor(entry, sourceName(path), data, os.LookupEnv)
+			cfg, err = config.ParseFor(entries, sourceName(path), data, os.LookupEnv)
 		}
 	default:
-		cfg, err = config.LoadFor(entry, path)
+		cfg, err = config.LoadFor(entries, path)
 	}
 	if address, set := os.LookupEnv(adminListenVariable); set && err == nil {
 		cfg.Admin.Listen = address

@@ -56,7 +56,7 @@ func TestTheEnvironmentKeepsItsSlot(t *testing.T) {
 	t.Setenv("WALFERRY_DSN", "postgres://walferry@127.0.0.1:1/shop")
 	walferry(t, "config", "new", "-c", "-").exits(0).says("slot: walferry_shop")
 	t.Setenv("WALFERRY_BROKERS", "127.0.0.1:1")
-	cfg, err := readConfig(fromEnvironment, "")
+	cfg, err := readConfig(fromEnvironment, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

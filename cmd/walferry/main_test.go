@@ -163,17 +163,26 @@ func TestAWrongCommandLine(t *testing.T) {
 		{[]string{"recover", "shop"}, "`walferry recover` takes no argument, but got \"shop\""},
 		{[]string{"recover", "--config", two}, "the configuration has 2 databases: choose one with --database"},
 		{[]string{"recover", "--config", one, "--report", "/nowhere/report"}, "--report: open /nowhere/report"},
-		{[]string{"replay", "--config", one}, "give one of --from-lsn, --since, --from, --from-table and --resume"},
+		{[]string{"replay", "--config", one}, "give one of --from, --since, --from-table and --resume"},
 		{[]string{"replay", "--config", one, "--from-lsn", "nonsense"}, `--from-lsn: "nonsense" is not an LSN such as 16/B374D848`},
 		{[]string{"replay", "--config", one, "--from-time", "yesterday"}, `--from-time: "yesterday" is neither a time such as`},
 		{[]string{"replay", "--config", one, "--from-time", "5m", "--to-time", "6m"}, "--to-time is before --from-time"},
-		{[]string{"replay", "--config", one, "--from", "x", "--from-lsn", "0/1"}, "give at most one of --from-lsn"},
+		{[]string{"replay", "--config", one, "--from", "x", "--from-lsn", "0/1"}, "--from takes one value"},
+		{[]string{"replay", "--config", one, "--from", "x", "--since", "1h"}, "give only one of --from and --since"},
+		{[]string{"replay", "--config", one, "--from", "2026-01-31T12:00:00Z"}, "a time needs --since"},
+		{[]string{"replay", "--config", one, "--from", "x", "--until", "2026-01-31 12:00"}, "needs its time zone"},
+		{[]string{"replay", "--config", one, "--from", "x", "--pause"}, "--pause needs --in-place"},
+		{[]string{"replay", "--config", one, "--from", "x", "--in-place", "--pause", "--until", "y"}, "--pause takes no --until"},
+		{[]string{"replay", "--config", one, "--from", "x", "--in-place", "--pause", "--to-lsn", "0/1"}, "--pause takes no --to-lsn"},
+		{[]string{"replay", "--config", one, "--id", "1", "--in-place", "--pause"}, "--pause takes no --id"},
+		{[]string{"replay", "--config", one, "--from", "x", "--rate", "inf"}, "--rate must be a number"},
+		{[]string{"replay", "--config", two, "--from", "x", "--database", "*", "--database", "x*"}, `has no database "x*"`},
+		{[]string{"pause", "--config", two, "--database", "*"}, `has no database "*"`},
 		{[]string{"replay", "--config", one, "--from", "x", "--to", "nowhere"}, "--to must be broker or stdout"},
 		{[]string{"replay", "--config", one, "--from", "x", "--in-place", "--topic-prefix", "y"}, "--in-place and --topic-prefix exclude each other"},
 		{[]string{"replay", "--config", one, "--from", "x", "--topic-prefix", ""}, "--topic-prefix must not be empty"},
 		{[]string{"replay", "--config", one, "--resume", "x", "--from", "y"}, "--resume uses the flags of the interrupted replay"},
-		{[]string{"replay", "--config", one, "--from-table", "--to-lsn", "0/1"}, "--from-table has no LSNs"},
-		{[]string{"replay", "--config", two, "--from", "x"}, "the configuration has 2 databases: choose one with --database"},
+		{[]string{"replay", "--config", two, "--from", "x", "--in-place"}, "choose one with --database, or all with --database '*'"},
 		{[]string{"reconcile", "shop"}, "`walferry reconcile` takes no argument, but got \"shop\""},
 		{[]string{"reconcile", "--config", one, "--database", "nobody"}, `--database: the configuration has no database "nobody"`},
 		{[]string{"reconcile", "--config", one, "--report", "/nowhere/report"}, "--report: open /nowhere/report"},
@@ -299,7 +308,7 @@ func TestConfigNew(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "walferry.yaml")
 	walferry(t, "config", "new", "--config", path, "--brokers", "nowhere").exits(exitConfig, "kafka.brokers[0] must be host:port")
 	walferry(t, "config", "new", "--config", path, "--dsn", "postgres://walferry:"+secret+"@127.0.0.1:1/Order%20DB").exits(0, "wrote "+path)
-	cfg, err := config.LoadFor("", path)
+	cfg, err := config.LoadFor(nil, path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -308,7 +317,7 @@ func TestConfigNew(t *testing.T) {
 	}
 	walferry(t, "config", "new", "--config", path).exits(exitUsage, path+" exists already")
 	text := walferry(t, "config", "new", "--config", "-").exits(0).stdout
-	if cfg, err = config.LoadFor("", write(t, text)); err != nil {
+	if cfg, err = config.LoadFor(nil, write(t, text)); err != nil {
 		t.Fatal(err)
 	}
 	db := cfg.Databases[0]

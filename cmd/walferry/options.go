@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -26,7 +27,7 @@ func (e *configError) Unwrap() error { return e.error }
 // loadConfig loads the configuration that --config names.
 func loadConfig(cmd *command) (*config.Config, error) {
 	path := cmd.Flag("config").Value.String()
-	cfg, err := readConfig(path, chosenName(cmd))
+	cfg, err := readConfig(path, chosenNames(cmd))
 	if errors.Is(err, fs.ErrNotExist) {
 		if isDSN(path) {
 			err = errors.New("--config needs a file, not a connection string")
@@ -50,28 +51,48 @@ func choiceFlags(cmd *command) {
 	_ = cmd.RegisterFlagCompletionFunc("database", cmd.databaseNames) // it fails only for an unknown flag
 }
 
-// chosenName returns the value of --database, or "".
-func chosenName(cmd *command) string {
-	name, _ := cmd.Flags().GetString("database") // it fails if the command has no such flag
-	return name
+// choicesFlags is choiceFlags for a command whose --database may be repeated, and may have *.
+func choicesFlags(cmd *command) {
+	configFlag(cmd)
+	cmd.Flags().StringSlice("database", nil, "only the databases with this `name`; may be repeated, and * stands for any text")
+	_ = cmd.RegisterFlagCompletionFunc("database", cmd.databaseNames) // it fails only for an unknown flag
 }
 
-// chosen loads the configuration and returns the database that --database names, or else all. It fails if one of them lacks what the
+// chosenNames returns the values of --database.
+func chosenNames(cmd *command) []string {
+	if name, _ := cmd.Flags().GetString("database"); name != "" { // it fails unless the flag takes one value
+		return []string{name}
+	}
+	names, _ := cmd.Flags().GetStringSlice("database")
+	return names
+}
+
+// chosen loads the configuration and returns the databases that --database names, or else all. It fails if one of them lacks what the
 // command needs.
 func chosen(cmd *command, needs need) (cfg *config.Config, databases []config.Database, err error) {
-	name := chosenName(cmd)
 	if cfg, err = loadConfig(cmd); err != nil {
 		return nil, nil, err
 	}
+
+	names := chosenNames(cmd)
+	for _, name := range names {
+		takesPatterns := isList(cmd.Flag("database"))
+		matches := func(db config.Database) bool {
+			return db.Name == name || takesPatterns && config.Chooses([]string{name}, db.Name)
+		}
+		if !slices.ContainsFunc(cfg.Databases, matches) {
+			return nil, nil, &usageError{fmt.Errorf("--database: the configuration has no database %s", shown(name))}
+		}
+	}
 	for _, db := range cfg.Databases {
-		if name == "" || name == db.Name {
+		if config.Chooses(names, db.Name) {
 			databases = append(databases, db)
 		}
 	}
-	if len(databases) == 0 {
-		return nil, nil, &usageError{fmt.Errorf("--database: the configuration has no database %s", shown(name))}
+	if len(names) > 0 && len(databases) == 1 {
+		cmd.advisor.turnTo(databases[0].Name)
 	}
-	cmd.advisor.turnTo(name)
+
 	able, err := needs.check(cfg, databases)
 	if err != nil && len(able) > 0 {
 		err = fmt.Errorf("%w (hint: add --database with one of: %s)", err, finding.Some(config.Names(able)))

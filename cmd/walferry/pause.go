@@ -47,9 +47,12 @@ func pauseCommand(p *process) *command {
 			if err := checkFile(ctx, cmd, cfg, db, fileUse{requires: database.OwnValuesIfKnown}); err != nil {
 				return t.end(db.Name, err)
 			}
-			err := pause.Begin(ctx, cmd.open(cfg, db), *reason)
+			replay, err := pause.Begin(ctx, cmd.open(cfg, db), *reason)
 			if err == nil {
 				stored = append(stored, db)
+			}
+			if err == nil && replay != nil {
+				t.say(db.Name)("took over the pause of replay " + replay.ID + ", which will not end it")
 			}
 			return t.end(db.Name, bridge.Explain(db.Name, err))
 		})
@@ -104,8 +107,12 @@ func resumeCommand(p *process) *command {
 			ended, err := pause.End(ctx, o)
 			switch {
 			case err != nil:
-			case ended:
+			case ended != nil:
 				resumed = append(resumed, db)
+				if ended.Replay != nil {
+					t.say(db.Name)("warning: replay " + ended.Replay.ID + " is not complete, so keys can end with old values. " +
+						ended.Replay.Command() + " pauses again, and completes it")
+				}
 			default:
 				t.say(db.Name)("is not paused")
 			}

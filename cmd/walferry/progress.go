@@ -13,11 +13,11 @@ import (
 // progress displays the progress of a long-running command for one database. On a terminal it updates a status line; otherwise it prints a line
 // periodically. Calling end stops the updates and removes the status line.
 type progress struct {
-	line     *liveLine
-	database string
-	end      func()
+	line *liveLine
+	end  func()
 
 	mu          sync.Mutex // guards the fields below
+	database    string
 	paused      bool
 	stage       string
 	began       time.Time // when the current stage of the command began
@@ -80,8 +80,18 @@ func (p *progress) stderr() io.Writer { return p.line.above(os.Stderr) }
 
 // say returns a function that prints a message for the user to w, prefixed with the database name.
 func (p *progress) say(w io.Writer) func(string) {
-	w = p.line.above(w)
-	return func(text string) { printf(w, "%s: %s\n", p.database, text) }
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return sayTo(p.line.above(w), p.database)
+}
+
+// turnTo removes the progress line, and makes later progress that of a database.
+func (p *progress) turnTo(database string) {
+	p.mu.Lock()
+	p.database = database
+	p.stage = ""
+	p.mu.Unlock()
+	p.line.set("")
 }
 
 // show records that done of total items are complete. stage labels the count, such as "rows read". A total of 0 means unknown.

@@ -11,21 +11,35 @@ import (
 )
 
 // correctedReplay returns the command line of cmd with a correction, and with all its other flags.
-func correctedReplay(cmd *command, c replay.Correction) string {
+// If cmd works on several databases, entry is the one that the correction is about, and otherwise "".
+func correctedReplay(cmd *command, c replay.Correction, entry string) string {
 	words := []string{"walferry replay"}
 	var replaced []string
 	if c.From != 0 {
-		words = append(words, "--from-lsn", c.From.String())
-		replaced = append(replaced, "from-lsn", "from", "since", "from-time")
+		words = append(words, "--from", c.From.String())
+		replaced = append(replaced, "from", "from-lsn", "since", "from-time")
 	}
 	if c.To != 0 {
-		words = append(words, "--to-lsn", c.To.String())
-		replaced = append(replaced, "to-lsn")
+		words = append(words, "--until", c.To.String())
+		replaced = append(replaced, "until", "to-lsn", "to-time")
 	}
 	if c.FromTable {
 		words = append(words, "--from-table")
-		replaced = append(replaced, "from-table", "to-lsn") // that can only be empty
+		replaced = append(replaced, "from-table")
 	}
+
+	switch {
+	case entry == "" || c.Databases != nil:
+	case c.From != 0 || c.To != 0: // each entry has its own window
+		c.Databases = []string{entry}
+	case len(chosenNames(cmd)) == 0: // or else the advice would be completed for one database
+		c.Databases = []string{"*"}
+	}
+	for _, name := range c.Databases {
+		words = append(words, "--database", quote.Word(name))
+		replaced = append(replaced, "database")
+	}
+
 	cmd.Flags().Visit(func(f *pflag.Flag) {
 		if !slices.Contains(replaced, f.Name) {
 			words = append(words, flagWords(f)...)

@@ -10,9 +10,9 @@ import (
 func refuseSecondValues(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	onlyReads := cmd.Name() == "find" || cmd.Name() == "tail"
-	for _, name := range []string{"database", "from", "from-lsn", "group", "key", "resume", "since", "table", "to-lsn", "until", "until-lsn", "where"} {
+	for _, name := range []string{"database", "from", "group", "key", "resume", "since", "table", "until", "until-lsn", "where"} {
 		lastCounts := onlyReads && name == "since"
-		if f := flags.Lookup(name); f != nil && !lastCounts {
+		if f := flags.Lookup(name); f != nil && !lastCounts && !isList(f) {
 			f.Value = &singleValue{Value: f.Value, name: name}
 		}
 	}
@@ -24,6 +24,12 @@ func refuseSecondValues(cmd *cobra.Command) {
 	for _, sub := range cmd.Commands() {
 		refuseSecondValues(sub)
 	}
+}
+
+// isList reports whether a flag may be repeated.
+func isList(f *pflag.Flag) bool {
+	_, is := f.Value.(pflag.SliceValue)
+	return is
 }
 
 // singleValue wraps the value of such a flag.

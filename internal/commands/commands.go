@@ -15,6 +15,8 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
+	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/replication"
 )
 
 // ErrNotSaved is in the error for a name that no checkpoint has.
@@ -32,6 +34,15 @@ func SavedCheckpoint(values map[string][]byte, key, name string) (*checkpoint.Ch
 
 // Selective ends the ID of a replay of selected events. One of its records is no sign that the events before it were published.
 const Selective = "_selected"
+
+// ReplayRuns reports whether the replay with an ID has its temporary slot on the server of conn.
+func ReplayRuns(ctx context.Context, conn *pgx.Conn, id string) (bool, error) {
+	_, err := replication.ReadSlot(ctx, conn, state.ReplaySlotPrefix+id)
+	if errors.Is(err, replication.ErrNoSlot) {
+		return false, nil
+	}
+	return err == nil, err
+}
 
 // Steps runs steps, one after another, until one fails.
 func Steps(ctx context.Context, steps ...func(context.Context) error) error {
@@ -51,8 +62,8 @@ const (
 // ErrLocked is in the error of Lock if another process keeps the lock.
 var ErrLocked = errors.New("the lock is taken")
 
-// Lock takes an advisory lock so that only one recovery or repair at a time publishes outbox rows for the slot. Postgres releases the
-// lock when the connection ends. That takes a moment if the holder was killed, so Lock retries briefly.
+// Lock takes an advisory lock so that only one recovery, repair or replay with a pause at a time publishes for the slot.
+// Postgres releases the lock when the connection ends. That takes a moment if the holder was killed, so Lock retries briefly.
 func Lock(ctx context.Context, conn *pgx.Conn, slot string) error {
 	return lock(ctx, conn, "pg_try_advisory_lock", slot)
 }
@@ -85,7 +96,7 @@ func lock(ctx context.Context, conn *pgx.Conn, function, slot string) error {
 			return nil
 		case time.Since(began) > lockFor:
 			return &hint.Error{
-				Reason: fmt.Sprintf("another walferry recovers slot %q, or repairs its topics", slot),
+				Reason: fmt.Sprintf("another walferry recovers slot %q, or repairs its topics, or replays with --pause", slot),
 				Hint:   "wait for it, or end it: SELECT pid FROM pg_catalog.pg_locks WHERE locktype = 'advisory'",
 				Err:    ErrLocked,
 			}

@@ -94,7 +94,7 @@ func TestMinimumHasDefaults(t *testing.T) {
 func TestExampleShowsEveryKeyAndItsDefault(t *testing.T) {
 	hermetic(t)
 	path := filepath.Join("..", "..", "walferry.example.yaml")
-	got, err := LoadFor("", path)
+	got, err := LoadFor(nil, path)
 	if err != nil {
 		t.Fatalf("Load: %v", err)
 	}
@@ -140,7 +140,7 @@ func TestLoadReadsEnvironment(t *testing.T) {
 	hermetic(t)
 	t.Setenv("SHOP_BROKERS", "a:1, b:2")
 	path := write(t, "walferry.yaml", strings.Replace(minimum, "[127.0.0.1:9092]", "${SHOP_BROKERS}", 1))
-	config, err := LoadFor("", path)
+	config, err := LoadFor(nil, path)
 	if err != nil {
 		t.Fatalf("Load: %v", err)
 	}
@@ -150,7 +150,7 @@ func TestLoadReadsEnvironment(t *testing.T) {
 }
 
 func TestLoadMissingFile(t *testing.T) {
-	_, err := LoadFor("", "/nowhere/walferry.yaml")
+	_, err := LoadFor(nil, "/nowhere/walferry.yaml")
 	if got, want := fmt.Sprint(err), "read the configuration: open /nowhere/walferry.yaml: no such file or directory"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}

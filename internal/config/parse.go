@@ -15,27 +15,28 @@ import (
 	"github.com/goccy/go-yaml/parser"
 
 	"github.com/walferry/walferry/internal/config/input"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // LoadFor reads the file at path and parses it with the environment of the process. See [ParseFor].
-func LoadFor(entry, path string) (*Config, error) {
+func LoadFor(entries []string, path string) (*Config, error) {
 	data, err := input.ReadFile(path)
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
-	return ParseFor(entry, path, data, os.LookupEnv)
+	return ParseFor(entries, path, data, os.LookupEnv)
 }
 
 // Parse validates the YAML in data and returns the configuration with its defaults filled in. name is the file name for errors and warnings; env
 // looks up environment variables. Files that the configuration refers to are opened to check them. The error is an [Errors] with the first 100 problems.
 func Parse(name string, data []byte, env func(string) (string, bool)) (*Config, error) {
-	return ParseFor("", name, data, env)
+	return ParseFor(nil, name, data, env)
 }
 
-// ParseFor is Parse for a command that works only on the entry with that name, or on all if that is "". The files with the secrets and
+// ParseFor is Parse for a command that works only on some entries: see [Chooses]. The files with the secrets and
 // certificates of other entries may be missing or protected. A dsn_file may not, because it tells which entries share their tables.
-func ParseFor(entry, name string, data []byte, env func(string) (string, bool)) (*Config, error) {
-	d := &document{only: entry, file: name, env: env, nodes: map[string]node{"": {line: 1, column: 1}}, failed: make(map[string]bool)}
+func ParseFor(entries []string, name string, data []byte, env func(string) (string, bool)) (*Config, error) {
+	d := &document{only: entries, file: name, env: env, nodes: map[string]node{"": {line: 1, column: 1}}, failed: make(map[string]bool)}
 	config := new(Config)
 	if root := d.parse(data); root != nil {
 		setDefaults(reflect.ValueOf(config).Elem())
@@ -53,6 +54,10 @@ func ParseFor(entry, name string, data []byte, env func(string) (string, bool)) 
 	return config, nil
 }
 
+// Chooses reports whether an entry's name is among names, in which * stands for any text. No names
+// choose all entries.
+func Chooses(names []string, entry string) bool { return route.Allows(names, entry) }
+
 // document is a configuration file that is being parsed. Parsing continues after an error, so that one run reports all errors.
 type document struct {
 	file     string
@@ -61,7 +66,7 @@ type document struct {
 	failed   map[string]bool // YAML paths that have an error already
 	shared   []string        // those of sharedKeys that errors call sink.KEY
 	scope    scope
-	only     string // the name of the only entry that will be used, or ""
+	only     []string // chooses the entries that will be used
 	unused   bool   // what is being checked belongs only to other entries
 	unknown  []unknownKey
 	errs     Errors

@@ -76,7 +76,7 @@ func (d validator) validate(c *Config) {
 
 // destination checks where c publishes and keeps its state, and that the entries with these indexes fit that.
 func (d validator) destination(c *Config, entries []int) {
-	d.unused = d.only != "" && !slices.ContainsFunc(entries, func(i int) bool { return c.Databases[i].Name == d.only })
+	d.unused = len(d.only) > 0 && !slices.ContainsFunc(entries, func(i int) bool { return Chooses(d.only, c.Databases[i].Name) })
 	defer func() { d.unused = false }()
 	d.sink(c)
 	for _, kind := range c.Sink.kinds() {
@@ -410,7 +410,7 @@ func (d validator) connections(c *Config) {
 	for i := range c.Databases {
 		path, db := entryPath(i), &c.Databases[i]
 		d.unique(names, path+".name", db.Name, "the file")
-		d.unused = d.only != "" && db.Name != d.only
+		d.unused = !Chooses(d.only, db.Name)
 		if at := d.connection(path, db); at != "" && db.Slot != "" {
 			d.unique(slots, path+".slot", at+" "+db.Slot, "its Postgres server")
 			if retention := db.RetentionSlot(); retention != "" {

@@ -46,7 +46,7 @@ type Options struct {
 	// Fail ends the command's context: when an event fails, or when none is acknowledged for Timeout.
 	Fail    func(error)
 	Timeout time.Duration // 0: no limit
-	Rate    float64       // maximum events per second; 0: no limit
+	Limit   *rate.Limiter // of the events per second; nil: no limit
 }
 
 // Timeout is Options.Timeout of the commands that have no flag for it.
@@ -82,9 +82,6 @@ func Start(ctx context.Context, o Options) (*Command, error) {
 	var err error
 	if out.sink, err = o.Open(ctx); err != nil {
 		return nil, err
-	}
-	if o.Rate > 0 {
-		out.limit = rate.NewLimiter(rate.Limit(o.Rate), max(1, int(o.Rate/10)))
 	}
 	var run [4]byte
 	_, _ = rand.Read(run[:])                                       // crypto/rand.Read never fails

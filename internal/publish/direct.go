@@ -7,8 +7,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/time/rate"
-
 	"github.com/walferry/walferry/decode"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/event"
@@ -27,8 +25,6 @@ type direct struct {
 	traced func(sink.Sink) sink.Sink
 	// letters is nil until the first call of SendLetter.
 	letters state.LetterWriter
-	// limit enforces Options.Rate. It is nil if there is none.
-	limit *rate.Limiter
 	// watchdog enforces Options.Timeout.
 	watchdog watchdog
 	// closed is true once the command has ended. Events then fail only for that reason, and their errors would hide that of the command.
@@ -38,8 +34,8 @@ type direct struct {
 }
 
 func (d *direct) Send(ctx context.Context, ev *decode.Event, at time.Time) error {
-	if d.limit != nil {
-		if err := d.limit.Wait(ctx); err != nil {
+	if d.Limit != nil {
+		if err := d.Limit.Wait(ctx); err != nil {
 			<-ctx.Done() // Wait gives up early, with an error of its own, if the deadline precedes the event's turn
 			return context.Cause(ctx)
 		}

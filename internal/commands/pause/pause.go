@@ -19,29 +19,47 @@ import (
 // lookEvery is how often the commands ask who holds the source.
 const lookEvery = 100 * time.Millisecond
 
-// Begin stores a pause. If there is one, it keeps its time, and its reason unless a new one is given.
-func Begin(ctx context.Context, db database.DB, reason string) error {
-	values, err := read(ctx, db)
+// Begin stores a person's pause. If there is one, it keeps its time, and its reason unless a new one is given.
+// It takes over the pause of a replay, and returns that replay.
+func Begin(ctx context.Context, db database.DB, reason string) (*state.PausingReplay, error) {
+	p, err := Read(ctx, db)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	p := state.PauseOf(values, db.CheckpointKey())
 	if p == nil {
 		p = &state.Pause{Since: time.Now().UTC().Truncate(time.Second)}
 	}
-	if reason != "" {
+
+	replay := p.Replay
+	if reason != "" || replay != nil {
 		p.Reason = reason
 	}
-	return state.Put(ctx, db.Store, state.PauseKey.Of(db.CheckpointKey()), p.Bytes())
+	p.Replay = nil
+	return replay, Put(ctx, db, p)
 }
 
-// End removes the pause, and reports whether there was one.
-func End(ctx context.Context, db database.DB) (bool, error) {
-	values, err := read(ctx, db)
-	if err != nil || state.PauseOf(values, db.CheckpointKey()) == nil {
-		return false, err
+// End removes the pause, and returns it. It returns nil if there was none.
+func End(ctx context.Context, db database.DB) (*state.Pause, error) {
+	p, err := Read(ctx, db)
+	if err != nil || p == nil {
+		return nil, err
 	}
-	return true, state.Put(ctx, db.Store, state.PauseKey.Of(db.CheckpointKey()), nil)
+	return p, Put(ctx, db, nil)
+}
+
+// Put stores a pause, or removes the stored one if p is nil.
+func Put(ctx context.Context, db database.DB, p *state.Pause) error {
+	var value []byte
+	if p != nil {
+		value = p.Bytes()
+	}
+	return state.Put(ctx, db.Store, state.PauseKey.Of(db.CheckpointKey()), value)
+}
+
+// Read returns the stored pause, or nil.
+func Read(ctx context.Context, db database.DB) (*state.Pause, error) {
+	values, err := read(ctx, db)
+	return state.PauseOf(values, db.CheckpointKey()), err
 }
 
 // read returns the stored values. It fails if `walferry init` has not run with this configuration, because no bridge would look there.
@@ -61,16 +79,22 @@ func read(ctx context.Context, db database.DB) (state.Values, error) {
 
 // AwaitEffect waits until no bridge publishes. Call it after Begin.
 func AwaitEffect(ctx context.Context, db database.DB) error {
-	switch hold, err := await(ctx, db, func(h source.Hold) bool { return h.Holder == "" }); {
+	switch holder, err := AwaitFree(ctx, db); {
 	case err == nil:
 		return nil
-	case hold.Holder != "":
+	case holder != "":
 		return hint.Errorf("it may wait for the broker, it or its walsender may hang, or its version knows no pause: `walferry status` says what it does, `walferry pause` waits again",
-			"the pause is stored, but has not taken effect: %s still holds the source of the events", hold.Holder)
+			"the pause is stored, but has not taken effect: %s still holds the source of the events", holder)
 	default:
 		return hint.Errorf("each walferry that reaches "+db.Store.Place()+" obeys it; `walferry pause` looks again",
 			"the pause is stored, but it is not known whether it has taken effect: %v", err)
 	}
+}
+
+// AwaitFree waits until nobody holds the source. If it fails, it returns the last holder that it has seen, or "".
+func AwaitFree(ctx context.Context, db database.DB) (holder string, err error) {
+	hold, err := await(ctx, db, func(h source.Hold) bool { return h.Holder == "" })
+	return hold.Holder, err
 }
 
 // IdleLimit returns after what time Postgres invalidates the slot if no walferry runs. It is 0 if there is no such limit, or no slot.

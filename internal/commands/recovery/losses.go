@@ -68,7 +68,7 @@ func (l Losses) Replay(db config.Database) string {
 	if l.hasMessages(db) {
 		condition += " or write logical messages"
 	}
-	return fmt.Sprintf("%s: `walferry replay --from-lsn %s --to-lsn %s --in-place` sends them, and repeats the other events of that range. "+
+	return fmt.Sprintf("%s: `walferry replay --from %s --until %s --in-place` sends them, and repeats the other events of that range. "+
 		"Run it before retain releases that WAL", condition, l.retained.From, l.retained.To)
 }
 

@@ -30,8 +30,9 @@ func (r *run) warnIfBehindAtStart(commit event.LSN, committed time.Time) {
 		return
 	}
 	if r.wasBehind = publishedLate(r.history, commit, committed, r.span.Since, r.positions.current.Time); r.wasBehind {
+		// The commit time may be before the times of the window, but the LSN is in it.
 		r.warn(fmt.Sprintf("the bridge may have been behind at the start, so events that consumers got after it may be missing. "+
-			"To include them, use --since %s", printed(committed)))
+			"To include them, replace --since by --from %s", commit))
 	}
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/plural"
-	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/table"
 )
 
@@ -51,6 +50,7 @@ type rowCounts struct {
 	maybeEarly  int64 // selected rows whose age does not confirm that they are after the start
 	maybeLate   int64 // selected rows whose commit time does not confirm that they are before the end
 	maybeMissed int64 // rows that are left out only because their xmin is after the end
+	followers   int64 // rows before the start that follow a selected row of their key
 
 	withoutZone []string // the time columns that have no time zone
 }
@@ -91,6 +91,7 @@ func (r *run) bound(ctx context.Context, snapshot *table.Snapshot, start rowStar
 	if d.LacksZone() {
 		total.withoutZone = append(total.withoutZone, q.Table.Schema+"."+q.Table.Name+"."+r.DB.Database.Outbox[q.Source].TimeColumn)
 	}
+	all := *q
 	committed := commitTimeSQL(snapshot)
 	var row rowFacts
 	properties := []table.Property{{SQL: d.Dated(), Holds: &row.dated}}
@@ -129,7 +130,21 @@ func (r *run) bound(ctx context.Context, snapshot *table.Snapshot, start rowStar
 		return 0, err
 	}
 	*q = q.And(selected)
-	return own.selected, r.checkBounded(ctx, snapshot, start, table.Query{Table: q.Table, Where: d.Dated()}, own)
+	if err := r.checkBounded(ctx, snapshot, start, table.Query{Table: q.Table, Where: d.Dated()}, own); err != nil {
+		return 0, err
+	}
+	if !r.Pause || r.checking {
+		return own.selected, nil
+	}
+
+	// The start is approximate, and may take in an old row, such as an updated one, without the later
+	// rows of its key. That key would then end with the old value.
+	if *q, err = snapshot.WithLaterOfKeys(ctx, all, *q); err != nil {
+		return 0, err
+	}
+	n, err := snapshot.Count(ctx, *q)
+	total.followers += n - own.selected
+	return n, err
 }
 
 // checkBounded fails if nothing bounds the range in a table, and the replay must not read all of it. dated selects its rows that have an age.
@@ -157,33 +172,16 @@ func (r *run) checkBounded(ctx context.Context, snapshot *table.Snapshot, start 
 
 // wholeTableAdvice names the command for the same replay without a range.
 func (r *run) wholeTableAdvice() string {
-	command := "walferry replay --from-table"
-	switch {
-	case r.Target.InPlace:
-		command += " --in-place"
-	case r.Lines != nil:
-		command += " --to stdout"
-	default:
-		command += quote.Command(" --topic-prefix %s", r.Target.Prefix)
-	}
-	command += r.Selection.flags()
-	if r.Rate > 0 {
-		command += fmt.Sprint(" --rate ", r.Rate)
-	}
-	if r.DryRun {
-		command += " --dry-run"
-	}
-	advice := "`" + command + "` replays from the whole table, without a range"
-	if r.Selection != nil && r.Selection.KeyHash != "" {
-		advice += " (replace KEY with your key)"
-	}
-	return advice
+	return r.commandOf(Request{}) + " replays from the whole table, without a range"
 }
 
 // announceRows says how the range is bounded, and what may be missing or extra.
 func (r *run) announceRows(start rowStart, c rowCounts) {
 	if r.Request.hasStart() {
 		r.announceStart(start, c)
+	}
+	if c.followers > 0 {
+		r.tell(plural.Sprintf("%d row{|s} from before the start {is|are} added, so that each key ends with its newest event", c.followers))
 	}
 	if !r.Request.ToTime.IsZero() {
 		r.announceEnd(c)

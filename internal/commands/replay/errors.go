@@ -1,40 +1,49 @@
 package replay
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/publish"
 	"github.com/walferry/walferry/internal/route"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
 )
 
-// fromTable is the advice shown to the user when the requested events are no longer in the WAL.
-const fromTable = "add --from-table to the same replay command, to read its range from the rows that the outbox tables still hold"
+// errNoRetention is the error for an entry without retain.
+var errNoRetention = errors.New("no WAL is kept for replays")
 
 // replayError gives err a hint that suits a replay. The usual hints suggest slot recovery or dead letters, and neither applies to a replay.
-func replayError(db *database.DB, err error) error {
+// tableAdvice is the command for events that are no longer in the WAL.
+func replayError(db *database.DB, err error, tableAdvice string) error {
+	if errors.Is(err, errNoRetention) {
+		return hint.Errorf(tableAdvice+". To keep the WAL of later events, set retain.max_bytes, and run `walferry init` and `walferry reload`",
+			"%v of database %q", err, db.Database.Name)
+	}
 	if wal.IsOlderSlot(err) { // the usual advice is for the slot of the bridge
-		return hint.Errorf("this part of the WAL cannot be replayed: "+fromTable, "%v", err)
+		return hint.Errorf("this part of the WAL cannot be replayed: "+tableAdvice, "%v", err)
 	}
 	if lost, ok := errors.AsType[*replication.SlotLostError](wal.LostIfRemoved(db.Database.RetentionSlot(), err)); ok {
-		return hint.Errorf("a walferry that streams replaces it, and so does `walferry init`. If they keep it, drop it first with pg_drop_replication_slot. "+
-			"For earlier events, "+fromTable,
+		return hint.Errorf(tableAdvice+". For later events, a walferry that streams replaces it, and so does `walferry init`. "+
+			"If they keep it, drop it first with pg_drop_replication_slot",
 			"retention slot %q is lost (%s)", lost.Slot, lost.Reason)
 	}
 	if errors.Is(err, replication.ErrNoSlot) {
-		return hint.Errorf("run `walferry init` to create it. For earlier events, "+fromTable, "no WAL is kept for replays: %v", err)
+		return hint.Errorf(tableAdvice+". For later events, run `walferry init` to create it", "no WAL is kept for replays: %v", err)
 	}
 	if gap, ok := errors.AsType[*replication.GapError](err); ok {
-		return hint.Errorf("connect to the server that the bridge reads from, or "+fromTable, "this server does not have the WAL of the published events: %s", gap.Reason)
+		return hint.Errorf("connect to the server that the bridge reads from. Or "+tableAdvice, "this server does not have the WAL of the published events: %s", gap.Reason)
 	}
 	if poison, ok := errors.AsType[*decode.ContractError](err); ok { // affects all rows: the table had different columns when they were written
-		return hint.Errorf("if only a header needs the column, remove it from outbox.headers for this replay; else choose a later range, or "+fromTable, "%v", poison)
+		return hint.Errorf(tableAdvice+". Or choose a later range. If only a header needs the column, remove it from outbox.headers for this replay", "%v", poison)
 	}
 	if poison, ok := errors.AsType[*route.PoisonError](err); ok {
 		return hint.Errorf("choose another --topic-prefix", "%v", poison)
@@ -45,18 +54,46 @@ func replayError(db *database.DB, err error) error {
 	return err
 }
 
-// interrupted returns an error saying that the replay stopped early, and how to continue. id is "" if the replay cannot be resumed.
-func interrupted(id string, cause error) error {
-	next, why := "start it again", ""
-	if id != "" {
-		next = resumeHint(id)
+// explain returns err as a *bridge.Error whose hint has the ways on. left is the pause that stays, or nil.
+func (r *run) explain(err error, left *state.Pause) error {
+	isInterrupted := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, context.Canceled):
+		err = &hint.Error{Reason: "the replay was interrupted"}
+	case isInterrupted:
+		err = &hint.Error{Reason: "the replay was interrupted: " + err.Error()}
 	}
-	if !errors.Is(cause, context.Canceled) {
-		why = ": " + cause.Error()
+	mustStartAgain := isInterrupted || errors.Is(err, errLifted)
+	if !r.Rows {
+		err = replayError(&r.DB, err, r.tableAdvice())
 	}
-	return hint.Errorf(next, "the replay was interrupted%s", why)
+
+	explained, _ := errors.AsType[*bridge.Error](bridge.Explain(r.DB.Database.Name, err))
+	add := func(advice string) { explained.Hint = strings.TrimPrefix(explained.Hint+". "+advice, ". ") }
+	lacksWAL := strings.Contains(explained.Hint, fromTables) // so --resume would fail too
+	switch {
+	case lacksWAL && r.Pause && (left != nil && left.Replay != nil || r.earlierPause() != nil):
+		add("The pause stays until then. Or " + state.AbandonHint)
+	case left != nil && left.Replay != nil:
+		add("The pause stays: " + left.Hint())
+	case lacksWAL, r.checking, r.probing:
+	case explained.Hint != "" && !r.Pause && !r.whole.several:
+	case r.whole.canResume():
+		add("to continue it: " + state.Command(state.ResumeArguments(r.whole.id, r.whole.several)))
+	case r.pausing != nil && r.pausing.published:
+		add(r.commandOf(r.Request) + " starts it again")
+	case mustStartAgain:
+		add("start it again")
+	}
+	return explained
 }
 
-func resumeHint(id string) string {
-	return "to continue it: `walferry replay --resume " + id + "`"
+// earlierPause returns the replay that had paused the bridge when this one began, or nil.
+func (r *run) earlierPause() *state.PausingReplay {
+	if r.positions == nil {
+		return nil
+	}
+	return cmp.Or(state.PauseOf(r.positions.values, r.positions.key), &state.Pause{}).Replay
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"strings"
 	"time"
 
@@ -22,6 +23,7 @@ import (
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
+	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/internal/wiring"
 	"github.com/walferry/walferry/replication"
 	"github.com/walferry/walferry/sink"
@@ -35,8 +37,14 @@ func (r *run) openOutput(ctx context.Context) error {
 		return err
 	}
 	r.router, r.selector = route.New(cfg.Route), newSelector(r.Selection, r.DB)
-	o := publish.Options{DB: r.DB, Rules: publish.Rules{LeftOut: r.leftOut}, Inflight: r.inflight, Fail: r.fail, Rate: r.Rate}
-	o.Open = publish.To(file.Broker{Writer: r.Lines}, cfg)
+	o := publish.Options{DB: r.DB, Rules: publish.Rules{LeftOut: r.leftOut}, Inflight: r.inflight, Fail: r.fail}
+	if !r.probing {
+		o.Limit = r.whole.limit
+	}
+	if r.pauses() {
+		o.BeforeFirst = func(context.Context) { r.pausing.published = true }
+	}
+	o.Open = publish.To(file.Broker{Writer: r.lines()}, cfg)
 	if r.Lines == nil {
 		if err := r.protectConsumers(ctx, &o); err != nil {
 			return err
@@ -45,16 +53,25 @@ func (r *run) openOutput(ctx context.Context) error {
 	} else {
 		r.omitLetters(ctx, &o)
 	}
-	if r.DryRun {
+	awaitsFile := r.checking && r.Pause && r.DB.Broker.Traits().OneWriter // the bridge has it until the pause
+	if r.DryRun || awaitsFile {
 		r.writes.Prefix = cfg.Route.TopicPrefix
 		o.Open = func(context.Context) (sink.Sink, error) { return &counter{router: r.router}, nil }
 	}
 	o.Spans = publish.Spans{None: r.DryRun || r.Lines != nil, Copies: true, TopicPrefix: cfg.Route.TopicPrefix}
 	r.out, err = publish.Start(ctx, o)
 	if errors.Is(err, broker.ErrBusy) {
-		return hint.Errorf("stop `walferry run` for the replay, or use --to stdout", "%v", err)
+		return hint.Errorf("stop `walferry run` for the replay, or use --in-place --pause, or --to stdout", "%v", err)
 	}
 	return err
+}
+
+// lines returns where the events are printed. Those of several entries name their entry.
+func (r *run) lines() io.Writer {
+	if r.Lines == nil || !r.whole.several {
+		return r.Lines
+	}
+	return newNamingWriter(r.Lines, r.DB.Database.Name)
 }
 
 func (r *run) sinkConfig() (broker.Config, error) {
@@ -86,7 +103,7 @@ const lettersTimeout = 15 * time.Second
 
 // omitLetters makes a replay that prints its events leave out dead letters, if those can be read.
 func (r *run) omitLetters(ctx context.Context, o *publish.Options) {
-	if r.DB.Letters == nil || r.probing {
+	if r.DB.Letters == nil || r.probing || r.checking {
 		return
 	}
 	limit := lettersTimeout
@@ -115,7 +132,8 @@ func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err err
 	o.Evidence, o.Parked = r.evidence, r.evidence.Keys
 	if r.Target.InPlace {
 		r.lastValues = &compaction.LastValues{DB: o.DB, Evidence: r.evidence, Say: r.Say, Before: r.checkSlot}
-		o.LastValues, o.Partial = r.lastValues, r.Request.ToLSN != 0 || !r.Request.ToTime.IsZero() || r.resumed != nil || r.Selection.splitsKeys()
+		o.LastValues = r.lastValues
+		o.Partial = r.Request.HasEnd() || r.Selection.splitsKeys()
 	}
 	return nil
 }
@@ -145,6 +163,8 @@ func (r *run) leftOut(ctx context.Context, ev *decode.Event, cause error) error 
 	switch kind := publish.KindOf(&r.DB, cause); {
 	case kind == "" && !fromTable:
 		return cause
+	case kind != state.KindParked && r.isUnsent(ev.Position): // no later event may overtake it
+		return wal.ErrEnd
 	case poison && kind != state.KindParked && kind != route.TooLarge && !r.Target.InPlace: // the prefix may be at fault
 		if _, poison = errors.AsType[*route.PoisonError](route.New(r.DB.RouteConfig()).Fill(ctx, &route.Message{}, ev)); !poison {
 			return cause
@@ -186,13 +206,15 @@ func (r *run) flush(ctx context.Context) error {
 	case r.DryRun:
 		return nil
 	}
-	if r.lastValues != nil && r.report.Events > 0 {
-		r.Note("consumers get these events now: " + publish.Late)
-	}
 	return r.out.Finish(ctx)
 }
 
 func (r *run) closeOutput() {
+	if r.closed {
+		return
+	}
+	r.closed = true
+
 	if r.out != nil {
 		r.out.Close()
 	}

@@ -24,6 +24,10 @@ type Positions struct {
 type Saved struct {
 	Name       string                 `json:"name"`
 	Checkpoint *checkpoint.Checkpoint `json:"checkpoint"`
+	// Reach says what can replay it. It is absent if Postgres has not answered.
+	Reach Reach `json:"replay_from,omitempty"`
+	// Room is how much more WAL may be written before only the table can. It is nil without a limit.
+	Room *int64 `json:"-"`
 }
 
 // ReadPositions reads a database's current, past and named checkpoints from the checkpoint topic. It does not connect to Postgres.
@@ -40,7 +44,7 @@ func ReadPositions(ctx context.Context, db database.DB) (result *Positions, err 
 		if err != nil {
 			return nil, fmt.Errorf("checkpoint %q: %w", name, err)
 		}
-		result.Saved = append(result.Saved, Saved{name, saved})
+		result.Saved = append(result.Saved, Saved{Name: name, Checkpoint: saved})
 	}
 	return result, nil
 }

@@ -3,8 +3,6 @@ package replay
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"io"
 	"sync"
@@ -12,7 +10,6 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/database"
@@ -33,6 +30,10 @@ type Options struct {
 	DB        database.DB
 	Request   Request
 	Selection *Selection // nil: all events of the range
+	// Rows makes a Cluster read the outbox tables, as FromTable does, and not the WAL.
+	Rows bool
+	// Pause stops the bridge during a replay in place without an end, so that each key ends with its newest event.
+	Pause bool
 	// Resume, if set, is the ID of an interrupted replay to continue. That replay's saved state overrides Request, Selection and Target.
 	Resume string
 	// Target selects the topics that receive the replayed events.
@@ -54,7 +55,9 @@ type Options struct {
 	// is the fraction (0 to 1) of the WAL range or of the table's rows that has been read.
 	Progress func(events int64, part float64)
 
-	probing bool // see probe
+	whole    *whole // nil for a replay that is no part of a Cluster
+	probing  bool   // see probe
+	checking bool   // the replay ends before its first record
 }
 
 // Target says where replayed events go: to their original topics, or to topics with a prefix before the original name.
@@ -66,7 +69,6 @@ type Target struct {
 // run holds the state of one replay.
 type run struct {
 	Options
-	started    time.Time
 	positions  *positions
 	notes      state.Notes // stores the replay's progress
 	span       Range
@@ -85,6 +87,11 @@ type run struct {
 	fail       context.CancelCauseFunc
 	at         event.LSN // end LSN of the last transaction read, for progress reports; keepalives may run ahead of a large unsent transaction
 
+	pausing    *pausing       // nil without Pause
+	unsent     event.Position // the first place that the paused bridge has not passed; zero without a pause
+	overshoots bool           // the replay continues after unsent: see takeEnd
+	closed     bool           // closeOutput has run
+
 	warning   sync.Mutex         // guards report.Warnings
 	history   []checkpoint.Entry // see Window.historyFrom; nil for a resumed replay
 	wasBehind bool               // warnIfBehindAtStart has warned
@@ -92,9 +99,18 @@ type run struct {
 
 // Run replays events from the WAL. If it fails, the report says how far it got. Its errors are *bridge.Error.
 func Run(ctx context.Context, o Options) (*Report, error) {
+	o.Rows = false
 	return start(ctx, o, func(ctx context.Context, r *run) error {
 		return withConnection(ctx, o.DB, func(conn *pgx.Conn) error { return r.run(ctx, conn) })
 	})
+}
+
+// replay is Run or FromTable.
+func (o Options) replay(ctx context.Context) (*Report, error) {
+	if o.Rows {
+		return FromTable(ctx, o)
+	}
+	return Run(ctx, o)
 }
 
 // start sets up a new run and passes it to replay. If replay fails, start adds a hint for the user to the error.
@@ -102,11 +118,15 @@ func start(ctx context.Context, o Options, replay func(context.Context, *run) er
 	if o.Note == nil {
 		o.Note = o.Say
 	}
+	if o.whole == nil {
+		o.whole = newWhole(o)
+	}
 	if o.mayBeAmbiguous() {
 		if _, err := start(ctx, o.probe(), replay); err != nil {
 			return &Report{}, err
 		}
 	}
+
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	r := &run{Options: o, fail: fail, report: Report{Topics: map[string]int64{}}}
@@ -114,23 +134,18 @@ func start(ctx context.Context, o Options, replay func(context.Context, *run) er
 	if err == nil {
 		err = replay(ctx, r)
 	}
-	if err == nil {
+	if err == nil && !r.checking {
 		err = r.checkSelected()
 	}
 	if err != nil && ctx.Err() != nil {
 		err = cmp.Or(context.Cause(ctx), err)
 	}
-	if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
-		err = interrupted(r.resumable(), err)
+
+	var left *state.Pause
+	if r.pausing != nil {
+		left = r.pausing.close(ctx)
 	}
-	if r.positions != nil { // only a replay from the WAL loads checkpoints; a replay from tables does not
-		err = replayError(&o.DB, err)
-	}
-	err = bridge.Explain(o.DB.Database.Name, err)
-	if e, ok := errors.AsType[*bridge.Error](err); ok && e.Hint == "" && r.resumable() != "" {
-		e.Hint = resumeHint(r.resumable())
-	}
-	return &r.report, err
+	return &r.report, r.explain(err, left)
 }
 
 func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
@@ -142,27 +157,45 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 		return err
 	}
 	defer r.notes.Close()
-	if err := r.prepare(); err != nil {
+	if err := r.prepare(r.positions.values); err != nil {
 		return err
 	}
+
+	// The copy of the slot comes before the pause, so that no refusal stops the bridge.
 	if err := r.open(ctx, conn); err != nil {
 		return err
 	}
 	defer r.stream.Close(ctx)
+	if r.pauses() {
+		if err := r.pausing.begin(ctx, r.fail); err != nil {
+			return err
+		}
+		if err := r.takeEnd(ctx, conn); err != nil {
+			return err
+		}
+	}
 	defer r.closeOutput()
 	if err := r.openOutput(ctx); err != nil {
 		return err
 	}
+	if r.checking {
+		r.report.planned = r.state()
+		return nil
+	}
+
 	r.announce()
-	if err := r.positions.warnOfLaterChanges(ctx, conn, r.DB.Database.Publication, r.span.From, r.warn); err != nil {
+	if err := r.positions.warnOfLaterChanges(ctx, conn, r.DB.Database.Publication, r.span.From, r.warnOfMissing); err != nil {
 		return err
 	}
-	r.positions.warnOfRepair(r.stream.Timelines, r.span.From, r.warn)
+	r.positions.warnOfRepair(r.stream.Timelines, r.span.From, r.warnOfMissing)
 	r.warnIfSetBack()
 	r.warnIfCutShort()
+	r.announceOrder(ctx)
 	if err := r.saveState(ctx); err != nil {
 		return err
 	}
+	r.markBegun()
+
 	// Start streaming last, because from then on Postgres expects replies to its keepalives.
 	end, err := r.startReading(ctx)
 	if err != nil {
@@ -176,36 +209,44 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 		}
 	}
 	end()
+
+	// The pause ends before the state is deleted, or a kill between the two would leave no way to resume.
+	if err == nil {
+		err = r.endPause(ctx)
+	}
 	return r.finish(ctx, err)
 }
 
-// prepare generates the ID of a new replay, or loads the saved state of the replay being resumed.
-func (r *run) prepare() error {
-	if r.Resume == "" {
-		var random [3]byte
-		_, _ = rand.Read(random[:]) // crypto/rand.Read never fails
-		r.started = time.Now().UTC()
-		r.report.ID = r.started.Format("20060102_150405_") + hex.EncodeToString(random[:])
-		if r.Selection != nil {
-			r.report.ID += commands.Selective
-		}
-		return nil
+// markBegun notes that events may be published from now on.
+func (r *run) markBegun() {
+	if r.DryRun || r.Lines != nil {
+		return
 	}
-	s, err := r.positions.state(r.Resume)
-	if err != nil {
-		return err
-	}
-	r.resumed, r.Selection = s, s.Selection
-	r.report.ID, r.started, r.span, r.Target = s.ID, s.Started, s.Range, s.Target
-	if r.Rate == 0 && !r.RateGiven {
-		r.Rate = s.Rate
-	}
-	r.from = replication.Progress{Flushed: s.Reached, Commit: s.OpenCommit, Index: s.OpenIndex, Last: replication.AnyTransaction}
-	return nil
+	r.whole.begun = true
+	r.whole.stored = r.whole.stored || !r.Rows
 }
 
-// slotPrefix and the ID of a replay name its temporary slot.
-const slotPrefix = "walferry_replay_"
+// prepare loads the state of a replay that is resumed, and what is known of its pause. values may be
+// nil if there is neither.
+func (r *run) prepare(values state.Values) error {
+	if r.Resume != "" {
+		s, err := stateIn(values, r.DB.CheckpointKey(), r.Resume)
+		if err != nil {
+			return err
+		}
+		r.whole.adopt(s, r.Options)
+		r.restore(s)
+		r.resumed = s
+		r.span = s.Range
+		r.from = replication.Progress{Flushed: s.Reached, Commit: s.OpenCommit, Index: s.OpenIndex, Last: replication.AnyTransaction}
+	}
+
+	r.report.ID = r.whole.id
+	if !r.Pause {
+		return nil
+	}
+	return r.preparePause(values)
+}
 
 // open makes a temporary copy of the slot that retains WAL for replays, and determines the LSN range to replay.
 func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
@@ -215,7 +256,7 @@ func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
 		Memory: o.Memory(), Passed: r.outside, Lenient: true,
 		Warn: func(source, why string) { r.warn(source + ": " + why) },
 	}
-	r.copy, err = wal.New(o, r.DB.Database.RetentionSlot()).Copy(ctx, conn, slotPrefix+r.report.ID, cfg)
+	r.copy, err = wal.New(o, r.DB.Database.RetentionSlot()).Copy(ctx, conn, state.ReplaySlotPrefix+r.report.ID, cfg)
 	if err != nil {
 		return err
 	}
@@ -232,23 +273,28 @@ func (r *run) open(ctx context.Context, conn *pgx.Conn) (err error) {
 // outside reports whether the event at a position of the open transaction is no part of the replay.
 func (r *run) outside(at event.Position) bool {
 	t, _ := r.copy.Decoder.Transaction()
-	return !r.span.contains(t.Committed) || r.from.Covers(at.CommitLSN, at.Index)
+	return !contains(r.span, t.Committed) || r.from.Covers(at.CommitLSN, at.Index)
 }
 
 // locate determines the LSN range to replay and checks that its WAL is still retained. It checks against the temporary copy of the
 // retention slot, because the original may advance at any time.
 func (r *run) locate() error {
-	found := checkpoint.ServerState{Slot: r.DB.Database.RetentionSlot(), SystemID: r.stream.Server.SystemID, Timelines: r.stream.Timelines, WALEnd: r.stream.WALEnd}
+	found := r.server()
 	w, err := r.positions.window(r.stream.Start, found)
 	if err != nil {
 		return err
 	}
 	if r.resumed != nil {
-		return r.resumed.checkResumable(w, found)
+		return r.checkResumable(w, found)
 	}
 	r.span, err = r.resolve(w, r.positions, found)
 	r.history = w.historyFrom(r.span.Since, r.positions.current)
 	return err
+}
+
+// server returns the history of the server that the stream has reached.
+func (r *run) server() checkpoint.ServerState {
+	return checkpoint.ServerState{Slot: r.DB.Database.RetentionSlot(), SystemID: r.stream.Server.SystemID, Timelines: r.stream.Timelines, WALEnd: r.stream.WALEnd}
 }
 
 // finish deletes the replay's saved state if the replay is complete. Otherwise it saves the progress so that the replay can be resumed.

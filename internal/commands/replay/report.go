@@ -1,10 +1,12 @@
 package replay
 
 import (
+	"context"
 	"fmt"
 	"time"
 
 	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/publish"
 )
 
 // Report summarizes what a replay published.
@@ -19,6 +21,10 @@ type Report struct {
 	Complete     bool // the replay reached the end of its range
 	// Warnings say what may be missing or extra, or has gone wrong. Bounds say how the rows of a range were chosen. Options.Say has got both.
 	Warnings, Bounds []string
+
+	planned     *State   // with which a checked entry begins
+	tablesOfIDs []string // see selector.tables
+	unmatched   error    // says that one of several entries has no selected event
 }
 
 // Place identifies a replayed event by its WAL position and commit time.
@@ -34,6 +40,9 @@ func (r *run) warn(text string) {
 	r.report.Warnings = append(r.report.Warnings, text)
 	r.Say("warning: " + text)
 }
+
+// warnOfMissing warns of rows that the WAL lacks.
+func (r *run) warnOfMissing(text string) { r.warn(text + " (hint: " + r.tableAdvice() + ")") }
 
 // tell prints a line of Report.Bounds at once.
 func (r *run) tell(line string) {
@@ -60,6 +69,23 @@ func (r *run) announce() {
 		text += fmt.Sprint(", with --rate ", r.Rate)
 	}
 	r.Say(text)
+}
+
+// announceOrder says what a replay in place does to the order of a key's events.
+func (r *run) announceOrder(ctx context.Context) {
+	const risk = "consumers get these events now: " + publish.Late + ", so a key can end with an old value"
+	couldPause := !r.Request.HasEnd() && (r.Selection == nil || len(r.Selection.IDs) == 0)
+	switch {
+	case !r.Target.InPlace, r.pauses():
+	case r.Pause:
+		r.tell("it would pause walferry until the replay is complete")
+	case couldPause && r.DB.PeekPause(ctx) == nil:
+		r.tell(risk + ". --pause prevents that")
+	case couldPause:
+		r.tell(risk + ", unless the pause lasts until the replay is complete")
+	default:
+		r.tell(risk)
+	}
 }
 
 // progress passes the number of published events and the fraction of the WAL range read so far to the Progress callback.

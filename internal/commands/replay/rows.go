@@ -8,7 +8,6 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/internal/checkpoint"
-	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
@@ -68,6 +67,41 @@ func (r *run) startOfRows(ctx context.Context, snapshot *table.Snapshot, queries
 	return start, err
 }
 
+// dateEnd replaces an end in the WAL by a time, because a row has no LSN. That is the time of the first
+// checkpoint at or after the end. If there is none yet, the replay has no end.
+func (r *run) dateEnd(ctx context.Context) error {
+	q := &r.Request
+	if q.ToLSN == 0 && q.ToName == "" {
+		return nil
+	}
+	stored, err := read(ctx, r.DB)
+	if err != nil {
+		return err
+	}
+
+	end := stored.firstFrom(q.ToLSN)
+	if q.ToName != "" {
+		if end, err = stored.saved(q.ToName); err != nil {
+			return err
+		}
+		q.ToLSN = end.Pos
+	}
+	start := q.FromLSN
+	if saved, err := stored.saved(q.FromName); err == nil && end != nil && saved.SystemID == end.SystemID {
+		start = saved.Pos
+	}
+	if q.ToLSN < start {
+		return hint.Errorf("choose a later --until", "the end, %s, is before %s, where the replay begins", q.ToLSN, start)
+	}
+
+	r.warn("rows from after the end may be extra, because a row has no LSN")
+	q.ToLSN, q.ToName = 0, ""
+	if end != nil { // the last commit has its time from Postgres' clock, which may be ahead of ours
+		q.ToTime = slices.MaxFunc([]time.Time{end.Time, end.Last.Time}, time.Time.Compare)
+	}
+	return nil
+}
+
 // anyCommittedBefore reports whether a row of the tables has a commit time before since.
 func anyCommittedBefore(ctx context.Context, snapshot *table.Snapshot, queries []table.Query, since time.Time) (bool, error) {
 	isEarlier := commitTimeSQL(snapshot) + " < " + timeSQL(since)
@@ -92,7 +126,7 @@ func (r *run) findCheckpoint(ctx context.Context, snapshot *table.Snapshot, star
 	}
 	var saved *checkpoint.Checkpoint
 	if name := r.Request.FromName; name != "" {
-		if saved, err = commands.SavedCheckpoint(stored.values, r.DB.CheckpointKey(), name); err != nil {
+		if saved, err = stored.saved(name); err != nil {
 			return err
 		}
 		start.time = timeOf(saved)

@@ -12,7 +12,6 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/hint"
-	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
@@ -34,24 +33,24 @@ func (s *Selection) SetKey(key []byte) { s.key, s.KeyHash = key, state.Hash(key)
 // splitsKeys reports whether s, which may be nil, can select an event without the others of its key and topic.
 func (s *Selection) splitsKeys() bool { return s != nil && (len(s.IDs) > 0 || s.Table != "") }
 
-// flags returns s, which may be nil, as the end of a command line. It has a placeholder for the key, which may be personal data.
-func (s *Selection) flags() (flags string) {
+// arguments returns s, which may be nil, as flags. It has a placeholder for the key, which may be personal data.
+func (s *Selection) arguments() (words []string) {
 	if s == nil {
-		return ""
+		return nil
 	}
 	for _, id := range s.IDs {
-		flags += quote.Command(" --id %s", id)
+		words = append(words, "--id", id)
 	}
 	for _, topic := range s.Topics {
-		flags += quote.Command(" --topic %s", topic)
+		words = append(words, "--topic", topic)
 	}
 	if s.Table != "" {
-		flags += quote.Command(" --table %s", s.Table)
+		words = append(words, "--table", s.Table)
 	}
 	if s.KeyHash != "" {
-		flags += " --key KEY"
+		words = append(words, "--key", "KEY")
 	}
-	return flags
+	return words
 }
 
 // narrow lets Postgres leave out most rows that s, which may be nil, does not select.
@@ -159,7 +158,7 @@ func (r *run) selectsRow(row *table.Row) (bool, error) {
 func (o Options) mayBeAmbiguous() bool {
 	db := o.DB.Database
 	several := len(db.Outbox) > 1 || len(db.Patterns) > 0 || slices.ContainsFunc(db.Messages, func(m config.Messages) bool { return m.Prefix != "" })
-	return several && !o.DryRun && o.Selection != nil && len(o.Selection.IDs) > 0 && o.Selection.Table == ""
+	return several && !o.whole.several && !o.DryRun && o.Selection != nil && len(o.Selection.IDs) > 0 && o.Selection.Table == ""
 }
 
 // probe returns the options of a silent dry run.
@@ -172,7 +171,7 @@ func (o Options) probe() Options {
 // checkSelected fails if a complete replay has not found what was asked for. A resumed one may have sent it earlier.
 func (r *run) checkSelected() error {
 	s := r.selector
-	if s == nil || r.resumed != nil {
+	if s == nil || r.whole.resumed {
 		return nil
 	}
 	place, advice := "this range of the WAL", "choose an earlier start, or --from-table"
@@ -183,18 +182,25 @@ func (r *run) checkSelected() error {
 		advice = "with polling, deleted rows cannot be replayed"
 	}
 	for _, id := range s.IDs {
-		if first := slices.IndexFunc(s.IDs, func(other string) bool { return table.SameID(id, other) }); s.tables[first] == "" {
+		first := slices.IndexFunc(s.IDs, func(other string) bool { return table.SameID(id, other) })
+		r.report.tablesOfIDs = append(r.report.tablesOfIDs, s.tables[first])
+		if s.tables[first] == "" && !r.whole.several {
 			return hint.Errorf(advice, "no selected event in %s has the id %q", place, id)
 		}
 	}
+	var unmatched error
 	switch {
 	case s.waiting > 0:
 		return hint.Errorf("`walferry find` shows the state of an event",
 			"%d {row was|rows were} left out, because no checkpoint covers {it|them} yet: the bridge publishes {it|them} in order", s.waiting)
 	case r.report.Events == 0 && r.out.Counts[delivery.Ignored] > 0:
-		return hint.Errorf("remove the entry from ignore.topics first", "nothing was replayed: %d selected {event is|events are} ignored", r.out.Counts[delivery.Ignored])
+		unmatched = hint.Errorf("remove the entry from ignore.topics first", "nothing was replayed: %d selected {event is|events are} ignored", r.out.Counts[delivery.Ignored])
 	case r.report.Events == 0:
-		return hint.Errorf(advice, "nothing in %s matches the selection and can be replayed", place)
+		unmatched = hint.Errorf(advice, "nothing in %s matches the selection and can be replayed", place)
 	}
-	return nil
+	if r.whole.several { // another entry may have the events
+		r.report.unmatched = unmatched
+		return nil
+	}
+	return unmatched
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery"
 	"github.com/walferry/walferry/internal/lib/plural"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/table"
 )
 
@@ -13,6 +14,7 @@ import (
 // Kafka records have no position header, and the row order is reported through o.Say. It needs SELECT on the tables, but no slot.
 // bounds.go says how o.Request applies. Its errors are *bridge.Error.
 func FromTable(ctx context.Context, o Options) (report *Report, err error) {
+	o.Rows = true
 	err = table.Retry(func() (err error) { // all tables are locked before the first row is published
 		report, err = start(ctx, o, func(ctx context.Context, r *run) error { return r.fromTable(ctx) })
 		return err
@@ -21,8 +23,13 @@ func FromTable(ctx context.Context, o Options) (report *Report, err error) {
 }
 
 func (r *run) fromTable(ctx context.Context) error {
-	if err := r.prepare(); err != nil {
+	if err := r.prepareRows(ctx); err != nil {
 		return err
+	}
+	if r.pauses() { // before the snapshot, which must have each row that the bridge has published
+		if err := r.pausing.begin(ctx, r.fail); err != nil {
+			return err
+		}
 	}
 	former, err := r.followFormerRows(ctx)
 	if err != nil {
@@ -41,9 +48,18 @@ func (r *run) fromTable(ctx context.Context) error {
 	if err := snapshot.CheckStorage(ctx, published); err != nil {
 		return err
 	}
+	if r.checking {
+		r.report.planned = r.state()
+		_, _, err := r.chooseRows(ctx, snapshot, resolved)
+		return err
+	}
+
 	if err = r.readTables(ctx, snapshot, resolved, former); err == nil {
 		snapshot.Close(ctx) // the wait for the broker needs no lock
 		err = r.flush(ctx)
+	}
+	if err == nil {
+		err = r.endPause(ctx)
 	}
 	if err == nil {
 		err = r.skipped(resolved)
@@ -53,6 +69,20 @@ func (r *run) fromTable(ctx context.Context) error {
 		return err
 	}
 	return former.release(ctx)
+}
+
+// prepareRows is prepare for a replay from the tables. It reads the store only if the request needs that.
+func (r *run) prepareRows(ctx context.Context) (err error) {
+	var values state.Values
+	if r.Pause {
+		if values, err = r.DB.Store.Read(ctx); err != nil {
+			return err
+		}
+	}
+	if err := r.prepare(values); err != nil {
+		return err
+	}
+	return r.dateEnd(ctx)
 }
 
 // skipped returns the error that reports the unfit matches, unless the replay is for another table.
@@ -96,7 +126,7 @@ func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot, resolved
 			r.report.ID, n, q.Table.Schema, q.Table.Name, snapshot.Order(*q)))
 	}
 	say := r.tell
-	if r.Request == (Request{}) {
+	if r.Request == (Request{}) && !r.checking {
 		say = r.Note
 	}
 	for _, line := range lines {
@@ -111,6 +141,9 @@ func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, resolved
 	if err != nil {
 		return err
 	}
+	r.announceOrder(ctx)
+	r.markBegun()
+
 	var read int64
 	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {
 		read++

@@ -35,11 +35,14 @@ func (r *run) pump(ctx context.Context) error {
 	}
 	err := r.copy.Run(ctx, context.WithoutCancel(ctx), &inRange{run: r})
 	if t, refused := wal.Unsendable(r.copy.Decoder, err); refused {
+		if r.isUnsent(t.Next) { // the bridge halts there itself
+			return nil
+		}
 		advice := "everything before that event is replayed. "
 		if match.InternalError(err) {
 			advice += "Read the server's log, and run the command again: such an error often passes. Only if it lasts, leave the transaction out. "
 		}
-		return hint.Errorf(advice+"To replay what follows the transaction: --from-lsn "+(t.Next.CommitLSN+1).String(),
+		return hint.Errorf(advice+"To replay what follows the transaction: --from "+(t.Next.CommitLSN+1).String(),
 			"transaction %d cannot be replayed from event %s on: %v", t.XID, t.Next, err)
 	}
 	return err
@@ -54,7 +57,7 @@ type inRange struct {
 
 func (h *inRange) Reached(next replication.Transaction) error {
 	h.progress()
-	if next.Commit >= h.span.To || next.Time != 0 && h.span.endedBefore(time.UnixMicro(next.Time)) {
+	if next.Commit >= h.span.To || next.Time != 0 && endedBefore(h.span, time.UnixMicro(next.Time)) {
 		return wal.ErrEnd
 	}
 	return nil
@@ -65,6 +68,9 @@ func (h *inRange) Event(ctx context.Context, m *replication.Message, ev *decode.
 		h.ended = now
 		h.inflight.EndChunk()
 	}
+	if h.endsAt(ev.Position) {
+		return h.endInside()
+	}
 	if h.outside(ev.Position) {
 		h.warnIfBehindAtStart(ev.Position.CommitLSN, ev.Committed)
 		return nil
@@ -73,6 +79,9 @@ func (h *inRange) Event(ctx context.Context, m *replication.Message, ev *decode.
 		return err
 	}
 	s, err := h.out.Event(ctx, ev, m.At, broken)
+	if errors.Is(err, wal.ErrEnd) {
+		return h.endInside()
+	}
 	if err != nil {
 		return err
 	}
@@ -82,6 +91,12 @@ func (h *inRange) Event(ctx context.Context, m *replication.Message, ev *decode.
 	h.count(ev, s)
 	h.progress()
 	return nil
+}
+
+// endInside ends the replay inside a transaction.
+func (h *inRange) endInside() error {
+	h.report.Transactions += min(h.events, 1)
+	return wal.ErrEnd
 }
 
 func (h *inRange) Committed(end event.LSN) error {

@@ -5,7 +5,6 @@ package replay
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -13,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode"
 
 	"github.com/jackc/pgx/v5"
 
@@ -51,11 +51,21 @@ type Window struct {
 
 // String describes the window in LSNs and times.
 func (w *Window) String() string {
-	times := "the times of this range are not known yet: use --from-lsn"
-	if !w.FromTime.IsZero() {
-		times = fmt.Sprintf("or with --since from %s to %s", w.FromTime.Format(time.RFC3339), w.ToTime.Format(time.RFC3339))
+	switch {
+	case !w.FromTime.IsZero():
+		return fmt.Sprintf("%s, or with --since from %s to %s", w.lsns(), w.FromTime.Format(time.RFC3339), w.ToTime.Format(time.RFC3339))
+	case len(w.entries) > 0:
+		return fmt.Sprintf("%s; --since can begin at %s, once that time has come", w.lsns(), w.firstTime().Format(time.RFC3339))
 	}
-	return fmt.Sprintf("from %s to %s, %s", w.From, w.To, times)
+	return w.lsns() + "; no time in this range is known yet"
+}
+
+// lsns describes the window for somebody who has not asked for a time.
+func (w *Window) lsns() string { return fmt.Sprintf("from %s to %s", w.From, w.To) }
+
+// firstTime returns the earliest start that is a time. w must have entries.
+func (w *Window) firstTime() time.Time {
+	return w.entries[0].Time.Add(skew + time.Second - 1).Truncate(time.Second) // rounded up, because it is printed in seconds
 }
 
 // skew is how much the clocks of Postgres and of the bridge may differ.
@@ -63,40 +73,48 @@ const skew = time.Minute
 
 // ReadWindow returns the WAL range that can currently be replayed.
 func ReadWindow(ctx context.Context, db database.DB) (w *Window, err error) {
+	const tableAdvice = "`walferry replay --from-table`" + fromTables
 	err = withConnection(ctx, db, func(conn *pgx.Conn) error {
 		p, err := read(ctx, db) // read the checkpoint first, so that it cannot be newer than the end of WAL read below
 		if err != nil {
 			return err
 		}
-		slot, err := replication.ReadSlot(ctx, conn, db.Database.RetentionSlot())
+		slot, found, err := readRetention(ctx, db, conn)
 		if err != nil {
 			return err
 		}
-		server, err := replication.ReadServer(ctx, conn)
-		if err != nil {
+		if w, err = p.window(slot.ConfirmedFlush, found); err != nil {
 			return err
 		}
-		if err := slot.Check(server.Database); err != nil {
+
+		warn := func(text string) { w.warn(text + " (hint: " + tableAdvice + ")") }
+		if err := p.warnOfLaterChanges(ctx, conn, db.Database.Publication, w.From, warn); err != nil {
 			return err
 		}
-		if err := wal.CheckWAL(ctx, conn, slot.Name); wal.IsLost(err) {
-			return err
-		}
-		timelines, err := replication.ReadTimelines(ctx, pg.TargetOf(conn), server)
-		if err != nil {
-			return err
-		}
-		w, err = p.window(slot.ConfirmedFlush, checkpoint.ServerState{Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines, WALEnd: slot.SnapshotLSN})
-		if err != nil {
-			return err
-		}
-		if err := p.warnOfLaterChanges(ctx, conn, db.Database.Publication, w.From, w.warn); err != nil {
-			return err
-		}
-		p.warnOfRepair(timelines, w.From, w.warn)
+		p.warnOfRepair(found.Timelines, w.From, warn)
 		return w.markRunning(ctx, conn)
 	})
-	return w, bridge.Explain(db.Database.Name, replayError(&db, err))
+	return w, bridge.Explain(db.Database.Name, replayError(&db, err, tableAdvice))
+}
+
+// readRetention returns the retention slot, and the history of its server. It fails if the slot cannot be replayed.
+func readRetention(ctx context.Context, db database.DB, conn *pgx.Conn) (_ *replication.Slot, found checkpoint.ServerState, _ error) {
+	slot, err := replication.ReadSlot(ctx, conn, db.Database.RetentionSlot())
+	if err != nil {
+		return nil, found, err
+	}
+	server, err := replication.ReadServer(ctx, conn)
+	if err != nil {
+		return nil, found, err
+	}
+	if err := slot.Check(server.Database); err != nil {
+		return nil, found, err
+	}
+	if err := wal.CheckWAL(ctx, conn, slot.Name); wal.IsLost(err) {
+		return nil, found, err
+	}
+	timelines, err := replication.ReadTimelines(ctx, pg.TargetOf(conn), server)
+	return slot, checkpoint.ServerState{Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines, WALEnd: slot.SnapshotLSN}, err
 }
 
 func (w *Window) warn(text string) {
@@ -105,13 +123,11 @@ func (w *Window) warn(text string) {
 }
 
 // markRunning finds the replays that still have their temporary slot.
-func (w *Window) markRunning(ctx context.Context, conn *pgx.Conn) error {
+func (w *Window) markRunning(ctx context.Context, conn *pgx.Conn) (err error) {
 	for _, s := range w.Interrupted {
-		_, err := replication.ReadSlot(ctx, conn, slotPrefix+s.ID)
-		if err != nil && !errors.Is(err, replication.ErrNoSlot) {
+		if s.Running, err = commands.ReplayRuns(ctx, conn, s.ID); err != nil {
 			return err
 		}
-		s.Running = err == nil
 	}
 	return nil
 }
@@ -119,9 +135,7 @@ func (w *Window) markRunning(ctx context.Context, conn *pgx.Conn) error {
 // withConnection calls do with a connection to the database. It fails if no WAL is retained for replays.
 func withConnection(ctx context.Context, db database.DB, do func(*pgx.Conn) error) error {
 	if db.Database.RetentionSlot() == "" {
-		return hint.Errorf(fromTable+". "+
-			"To keep the WAL of later events, set retain.max_bytes, and run `walferry init` and `walferry reload`",
-			"no WAL is kept for replays of database %q", db.Database.Name)
+		return errNoRetention
 	}
 	return db.PG.With(ctx, do)
 }
@@ -143,6 +157,31 @@ func read(ctx context.Context, db database.DB) (p *positions, err error) {
 	return p, err
 }
 
+// saved returns the checkpoint with a name.
+func (p *positions) saved(name string) (*checkpoint.Checkpoint, error) {
+	return savedIn(p.values, p.key, name)
+}
+
+// savedIn is commands.SavedCheckpoint for a name that may be meant as a time, such as 2h or 2026-01-31.
+func savedIn(values state.Values, key, name string) (*checkpoint.Checkpoint, error) {
+	saved, err := commands.SavedCheckpoint(values, key, name)
+	beginsWithDigit := strings.IndexFunc(name, unicode.IsDigit) == 0
+	if missing, ok := errors.AsType[*hint.Error](err); ok && beginsWithDigit {
+		missing.Hint += ". A time is written as 45m or 2026-01-31T12:00:00Z, and as the start it needs --since"
+	}
+	return saved, err
+}
+
+// firstFrom returns the earliest checkpoint of the present cluster that is at or after an LSN, or nil.
+func (p *positions) firstFrom(lsn event.LSN) (first *checkpoint.Checkpoint) {
+	for _, c := range p.checkpoints() {
+		if c.SystemID == p.current.SystemID && c.Pos >= lsn && (first == nil || c.Time.Before(first.Time)) {
+			first = &c
+		}
+	}
+	return first
+}
+
 // checkpoints returns the past, the current and the saved checkpoints. It leaves out a saved one that cannot be read.
 func (p *positions) checkpoints() []checkpoint.Checkpoint {
 	known := append(checkpoint.Index(p.values, p.key), *p.current)
@@ -162,8 +201,8 @@ func (p *positions) window(from event.LSN, found checkpoint.ServerState) (*Windo
 		return nil, err
 	}
 	w := &Window{Slot: found.Slot, From: from, To: min(p.current.Pos, left)}
-	for _, s := range p.states() {
-		if s.checkResumable(w, found) == nil {
+	for _, s := range statesIn(p.values, p.key) {
+		if s.isKept(w, found) {
 			w.Interrupted = append(w.Interrupted, s)
 		}
 	}
@@ -179,13 +218,9 @@ func (p *positions) window(from event.LSN, found checkpoint.ServerState) (*Windo
 		}
 	}
 	slices.Reverse(w.entries)
-	if len(w.entries) == 0 {
-		return w, nil
-	}
-	earliest := w.entries[0].Time.Add(skew + time.Second - 1).Truncate(time.Second) // rounded up, because it is printed in seconds
-	if earliest.Before(p.current.Time) {
-		w.FromTime = earliest
-		w.ToTime = p.current.Time
+	if len(w.entries) > 0 && w.firstTime().Before(time.Now()) {
+		w.FromTime = w.firstTime()
+		w.ToTime = slices.MaxFunc([]time.Time{w.FromTime, p.current.Time}, time.Time.Compare) // a quiet server has an old checkpoint
 	}
 	return w, nil
 }
@@ -219,7 +254,7 @@ func (p *positions) warnOfLaterChanges(ctx context.Context, conn *pgx.Conn, publ
 		return fmt.Errorf("look for changes of the publication: %w", err)
 	}
 	if len(changes) > 0 {
-		warn(fmt.Sprintf("the replay may lack rows from before %s (hint: %s)", finding.Some(changes), fromTable))
+		warn("the replay may lack rows from before " + finding.Some(changes))
 	}
 	return nil
 }
@@ -234,7 +269,7 @@ func (p *positions) warnOfRepair(timelines replication.Timelines, from event.LSN
 		repaired.LSN = min(repaired.LSN, end)
 	}
 	if !replication.Reached(from, repaired.LSN) {
-		warn(fmt.Sprintf("the replay may lack rows that a repair or a backfill has published, most recently at %s (hint: %s)", repaired.LSN, fromTable))
+		warn(fmt.Sprintf("the replay may lack rows that a repair or a backfill has published, most recently at %s", repaired.LSN))
 	}
 }
 
@@ -258,32 +293,6 @@ func (p *positions) nextXIDAt(lsn event.LSN) (xid uint64) {
 // put writes a named checkpoint to the checkpoint topic. A nil value deletes that checkpoint.
 func (p *positions) put(ctx context.Context, name string, value []byte) error {
 	return state.Put(ctx, p.store, checkpoint.SavedKey(p.key, name), value)
-}
-
-// state returns the state of an interrupted replay.
-func (p *positions) state(id string) (*State, error) {
-	value := p.values[stateKey(id).Of(p.key)]
-	if value == nil {
-		return nil, hint.Errorf("`walferry replay window` lists the replays that can be resumed", "there is no interrupted replay %q: it is complete, or never started", id)
-	}
-	var s State
-	if err := json.Unmarshal(value, &s); err != nil || s.ID != id || strings.HasSuffix(id, commands.Selective) != (s.Selection != nil) {
-		return nil, &checkpoint.CorruptError{Reason: fmt.Sprintf("the state of replay %q cannot be read", id)}
-	}
-	return &s, nil
-}
-
-// states returns all interrupted replays, the oldest first.
-func (p *positions) states() (states []*State) {
-	for _, family := range []state.Family{state.Replays, state.SelectiveReplays} {
-		for id := range family.In(p.values, p.key) {
-			if s, err := p.state(id); err == nil {
-				states = append(states, s)
-			}
-		}
-	}
-	slices.SortFunc(states, func(a, b *State) int { return strings.Compare(a.ID, b.ID) })
-	return states
 }
 
 // historyFrom returns the last checkpoint up to a time, and all later ones.

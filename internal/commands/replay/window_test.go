@@ -8,6 +8,7 @@ import (
 
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/event"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/replication"
 )
 
@@ -17,8 +18,7 @@ func TestWindow(t *testing.T) {
 		t.Fatal(err)
 	}
 	server := checkpoint.ServerState{Slot: "s_retain", SystemID: "7", Timelines: timelines, WALEnd: 1000}
-	entry := time.Date(2026, 12, 17, 16, 6, 2, 0, time.UTC)
-	window := func(last time.Time) *Window {
+	window := func(entry, last time.Time) *Window {
 		t.Helper()
 		p := &positions{
 			key: "k", values: map[string][]byte{},
@@ -33,7 +33,7 @@ func TestWindow(t *testing.T) {
 		}
 		put("/t/"+entry.Format("2006-01-02T15:04Z"), checkpoint.Entry{SystemID: "7", Timeline: 1, Pos: 500, Time: entry})
 		for id, reached := range map[string]event.LSN{"passed": 399, "kept": 400} {
-			put("/replay/"+id, State{ID: id, SystemID: "7", Timeline: 1, Reached: reached, Range: Range{From: 300, To: 800}})
+			put("/replay/"+id, state.Replay{ID: id, SystemID: "7", Timeline: 1, Reached: reached, Range: Range{From: 300, To: 800}})
 		}
 		w, err := p.window(400, server)
 		if err != nil {
@@ -41,12 +41,18 @@ func TestWindow(t *testing.T) {
 		}
 		return w
 	}
-	// The database became idle less than a minute after the entry was written.
-	w := window(entry.Add(23 * time.Second))
-	if text := w.String(); !w.FromTime.IsZero() || !w.ToTime.IsZero() || !strings.Contains(text, "use --from-lsn") {
+	entry := time.Now().UTC().Truncate(time.Second)
+	w := window(entry, entry)
+	if text := w.String(); !w.FromTime.IsZero() || !w.ToTime.IsZero() || !strings.Contains(text, "once that time has come") {
 		t.Errorf("before a time can be requested, the window is %q", text)
 	}
-	if w = window(entry.Add(2 * time.Minute)); !w.FromTime.Equal(entry.Add(skew)) || !w.ToTime.Equal(entry.Add(2*time.Minute)) {
+
+	// The database became idle less than a minute after the entry was written.
+	entry = entry.Add(-time.Hour)
+	if w = window(entry, entry.Add(23*time.Second)); !w.FromTime.Equal(entry.Add(skew)) || w.ToTime.Before(w.FromTime) {
+		t.Errorf("a quiet server has the times from %s to %s", w.FromTime, w.ToTime)
+	}
+	if w = window(entry, entry.Add(2*time.Minute)); !w.FromTime.Equal(entry.Add(skew)) || !w.ToTime.Equal(entry.Add(2*time.Minute)) {
 		t.Errorf("it has the times from %s to %s", w.FromTime, w.ToTime)
 	}
 	if len(w.Interrupted) != 1 || w.Interrupted[0].ID != "kept" {

@@ -122,7 +122,7 @@ func (s *Session) reportLoss(ctx context.Context, topics topicChecker, l *kafka.
 	}
 	hint := repairHint
 	if after != (event.Position{}) && s.DB.Database.RetentionSlot() != "" {
-		hint += fmt.Sprintf("; `walferry replay --in-place --from-lsn %s --to-time %s` publishes all events since then once more, also those without a row",
+		hint += fmt.Sprintf("; `walferry replay --in-place --from %s --until %s` publishes all events since then once more, also those without a row",
 			after.CommitLSN, time.Now().UTC().Format(time.RFC3339))
 	}
 	if l.DeletedID != "" {
