@@ -210,6 +210,9 @@ func printReports(out io.Writer, a *advisor, reports []status.Report, brief bool
 		if r.Pause != nil {
 			printf(w, "  pause\t%s\n", r.Pause)
 		}
+		for _, replay := range r.Replays {
+			printf(w, "  replay\t%s%s\n", replay.Progress(), replay.Advice())
+		}
 		if u := r.Undelivered; u == nil {
 			printf(effects, "  dead letters\tunknown\n")
 		} else {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -25,6 +26,7 @@ func Handler(ctx context.Context, statuses func() []monitor.Status, roster func(
 		for _, s := range statuses() {
 			all = append(all, newView(s, roster(s.Database)))
 		}
+		addReplays(all, time.Now())
 		return all
 	}
 	go watch(ctx, views, past)

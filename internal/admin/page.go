@@ -40,6 +40,7 @@ type card struct {
 	Why          string
 	Findings     []string
 	ToDo         []string
+	Unfinished   []string // a sentence for each replay
 	Topics       []topic
 	LastEventAgo string
 	Charts       []chart
@@ -94,10 +95,15 @@ func servePage(views func() []view, past *histories, metrics prometheus.Gatherer
 		all := views()
 		for _, s := range all {
 			c := newCard(s, past.of(s.Database), time.Now())
+			var target hint.Target
 			if len(all) > 1 {
-				for i, text := range c.ToDo {
-					c.ToDo[i] = hint.Target{Database: s.Database}.Text(text)
-				}
+				target.Database = s.Database
+			}
+			for i, text := range c.ToDo {
+				c.ToDo[i] = target.Text(text)
+			}
+			for _, r := range s.Replays {
+				c.Unfinished = append(c.Unfinished, target.Text("Replay "+r.Progress()+r.Advice()))
 			}
 			self = s.Instances.Find(func(i instance.Instance) bool { return i.Self })
 			c.Topics = topics[s.Database]

@@ -2,8 +2,11 @@ package admin
 
 import (
 	"cmp"
+	"slices"
 	"strings"
+	"time"
 
+	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/health/flow"
 	"github.com/walferry/walferry/internal/health/monitor"
 	"github.com/walferry/walferry/internal/instance"
@@ -17,6 +20,7 @@ type view struct {
 	instance.Roster
 	Remote   *instance.Instance // whose status it is; nil if it is this instance's
 	Retained int64              // bytes of WAL that the retention slot keeps
+	Replays  []state.Replay     // those that run or can be resumed
 
 	ownEvents int64
 }
@@ -37,6 +41,32 @@ func newView(own monitor.Status, roster instance.Roster) view {
 	v.Audit, v.Undelivered, v.Pause, v.Local = own.Audit, own.Undelivered, own.Pause, own.Local
 	v.WALStatus, v.RestartLag, v.ConfirmedLag, v.Room, v.HeldBackBy = own.WALStatus, own.RestartLag, own.ConfirmedLag, own.Room, own.HeldBackBy
 	return v
+}
+
+// replaySilence is for how long a replay may have stored no progress, and still count as running. The
+// page does not ask Postgres for its slot.
+const replaySilence = 10 * time.Second
+
+// addReplays sets the Replays of all views.
+func addReplays(views []view, now time.Time) {
+	var all [][]state.Replay
+	for _, v := range views {
+		replays := slices.Clone(cmp.Or(v.Local.Stored, &monitor.Stored{}).Replays)
+		for i := range replays {
+			replays[i].Running = now.Sub(replays[i].Time) < replaySilence
+		}
+		all = append(all, replays)
+	}
+	state.ShareRunning(all)
+
+	for i := range views {
+		// Without a leader nothing tells whether the WAL is kept, and abandoned replays stay stored.
+		kept, err := event.ParseLSN(cmp.Or(views[i].Retention, &monitor.RetentionStatus{}).From)
+		views[i].Replays = slices.DeleteFunc(all[i], func(r state.Replay) bool {
+			mayBeKept := err == nil && r.Reached >= kept || err != nil && now.Sub(r.Time) < 24*time.Hour
+			return !r.Running && !mayBeKept
+		})
+	}
 }
 
 // kept returns the bytes of WAL that our slots keep. Both keep the newest WAL, so their sizes do not add up.

@@ -49,6 +49,8 @@ type Report struct {
 
 	// LostWAL has the ranges with published events that a promotion has discarded, for a day after they were found.
 	LostWAL []state.LostWAL `json:"lost_wal,omitempty"`
+	// Replays are the replays from the WAL that are running or can be resumed, oldest first.
+	Replays []state.Replay `json:"replays,omitempty"`
 	// Leftovers are the inactive slots of walferry's that the configuration does not have.
 	Leftovers []readers.Leftover `json:"leftover_slots,omitempty"`
 	// IgnoredTopics is ignore.topics of the command's configuration.
@@ -84,6 +86,13 @@ func Collect(ctx context.Context, entries wiring.Process, cfg *config.Config, da
 		})
 	}
 	reads.Wait()
+
+	var replays [][]state.Replay
+	for _, r := range reports {
+		replays = append(replays, r.Replays)
+	}
+	state.ShareRunning(replays)
+
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
 	for i, v := range views {

@@ -247,7 +247,7 @@ func (v *View) inquire(ctx context.Context) *inquiry {
 	if v.storeErr != nil {
 		q.Store = &flow.Outage{Name: v.DB.Store.Place(), Error: finding.Line(v.storeErr)}
 	}
-	facts := flow.Facts{Deployment: database.DeploymentOf(v.DB), Inquiry: q}
+	facts := flow.Facts{Deployment: database.DeploymentOf(v.DB), Inquiry: q, Pause: v.Pause}
 	if s := v.Running; s != nil {
 		facts.Told = s.Progress
 		facts.Instance = &flow.Instance{Leads: s.Role == "leader", EventFails: s.Failing != ""}
@@ -411,6 +411,7 @@ func (v *View) report(ctx context.Context, local Local, version string) Report {
 	r.omitSettledLoss(ctx, v)
 	r.judge(ctx, v)
 	r.findLeftovers(ctx, v)
+	r.findReplays(ctx, v)
 	r.compareFile(ctx, v)
 	r.IgnoredTopics = v.DB.Database.Ignore.Topics
 	r.FormerlyIgnored = ignored.FormerIn(v.DB, v.values).Report(ctx)
