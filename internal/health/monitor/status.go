@@ -234,6 +234,8 @@ func (s *Status) addLag(r *flow.Report, last backlog) {
 		return
 	case s.State == OnStandby && !r.Progress.Is(flow.Stalled): // the leader may have delivered what it has not confirmed
 		return
+	case s.beginsToRead(r):
+		return
 	}
 	if since.Before(last.seen.Add(backlogLasts)) && last.commit.Before(since) {
 		since = last.commit
@@ -242,4 +244,21 @@ func (s *Status) addLag(r *flow.Report, last backlog) {
 		since = stored.Moved
 	}
 	s.Behind = max(s.Behind, time.Since(since).Seconds())
+}
+
+// firstRead is the time that a new session has for its first WAL. It is shorter than the time between
+// two samples of the guard.
+const firstRead = 3 * time.Second
+
+// beginsToRead reports whether WAL waits only because a bridge starts, resumes or takes over. Such
+// WAL need not have an event, because other tables and databases write it too. If it has one, the
+// session soon knows its commit time.
+func (s *Status) beginsToRead(r *flow.Report) bool {
+	isHeldUp := s.WaitsFor != "" || r.Progress.Is(flow.Stalled) || r.Progress.Is(flow.Decoding)
+	if s.Polls || isHeldUp { // a polled row that waits is an event
+		return false
+	}
+
+	sampleIsEarly := r.Lag.Seen.Before(s.Since.Add(firstRead))
+	return s.State == Starting || s.State == Streaming && (sampleIsEarly || r.Lag.Longer)
 }
