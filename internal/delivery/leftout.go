@@ -39,6 +39,8 @@ type LeftOutRows struct {
 
 	// ended is the xmin of the snapshot in which the rows are read. Only Add needs it.
 	ended uint64
+	// otherStatus counts the rows of another status that Add has got.
+	otherStatus int64
 }
 
 // leftOutPart lists the left-out rows of one table or partition.
@@ -54,8 +56,12 @@ type leftOutPart struct {
 	// XIDs has the transactions of the rows that have no hash. Its ranges may have been joined to limit their number.
 	XIDs ranges `json:"xids,omitempty"`
 
-	// contents and ids collect the hashes until seal moves them to Contents and IDs.
-	contents, ids []uint64
+	// OtherStatus has the idHash of the rows whose status was neither pending nor sent when polling
+	// ended, in the form of IDs. All parts together have at most MaxNamed. Releases up to 0.11.0 store none.
+	OtherStatus []byte `json:"other_status,omitempty"`
+
+	// contents, ids and otherStatus collect the hashes until seal moves them to the stored fields.
+	contents, ids, otherStatus []uint64
 	// recent collects the transactions from LeftOutRows.ended on, until seal moves them to XIDs. Its ranges are never
 	// joined, because the slot may send the transactions between them.
 	recent ranges
@@ -99,7 +105,16 @@ func (l *LeftOutRows) Add(row *table.Row) {
 		i = len(l.Tables)
 		l.Tables = append(l.Tables, &leftOutPart{Table: row.Table(), OID: row.TableOID})
 	}
-	switch t := l.Tables[i]; {
+	t := l.Tables[i]
+
+	if row.Class == table.ClassOther && !row.Unsent {
+		l.otherStatus++
+		if l.otherStatus <= MaxNamed {
+			t.otherStatus = append(t.otherStatus, binary.BigEndian.Uint64(idHash(headerOf(row))))
+		}
+	}
+
+	switch {
 	case l.ByContent() && !row.Unsent:
 		t.contents = append(t.contents, binary.BigEndian.Uint64(contentHash(headerOf(row))))
 		t.ids = append(t.ids, binary.BigEndian.Uint64(idHash(headerOf(row))))
@@ -110,6 +125,10 @@ func (l *LeftOutRows) Add(row *table.Row) {
 		t.XIDs.coarsen(min(256, maxRanges/len(l.Tables)+1))
 	}
 }
+
+// OtherStatusBeyondLimit returns how many rows of another status Add has listed like those of an
+// earlier relay, because there were more than MaxNamed.
+func (l *LeftOutRows) OtherStatusBeyondLimit() int64 { return max(0, l.otherStatus-MaxNamed) }
 
 // AddOlder notes that the rows of all transactions below one are left out of a table or partition.
 func (l *LeftOutRows) AddOlder(name string, relation uint32, xid uint64) {
@@ -124,9 +143,11 @@ func (l *LeftOutRows) seal() {
 	for _, t := range l.Tables {
 		t.Contents = appendSorted(t.Contents, t.contents)
 		t.IDs = appendSorted(t.IDs, t.ids)
+		t.OtherStatus = appendSorted(t.OtherStatus, t.otherStatus)
 		t.XIDs.setAll(t.recent, true)
 		t.contents = nil
 		t.ids = nil
+		t.otherStatus = nil
 		t.recent = nil
 	}
 }
@@ -179,6 +200,21 @@ func (l *LeftOutRows) hasID(row RowHeader, systemID string) bool {
 	})
 }
 
+// hadOtherStatus reports whether a row is left out because of its status when polling ended. The id
+// alone does not tell, because a later event may have it too.
+func (l *LeftOutRows) hadOtherStatus(row RowHeader, systemID string) bool {
+	if l == nil || !l.Polled {
+		return false
+	}
+
+	id := idHash(row)
+	listsID := func(t *leftOutPart) bool {
+		samePart := t.OID == row.Relation && l.SystemID == systemID
+		return (samePart || t.Table == row.Table) && hasHash(t.OtherStatus, id)
+	}
+	return slices.ContainsFunc(l.Tables, listsID) && l.has(row, systemID)
+}
+
 // byID reports whether each row is known by its id, so that an UPDATE does not hide it.
 func (l *LeftOutRows) byID() bool {
 	lacksIDs := func(t *leftOutPart) bool { return len(t.IDs) != len(t.Contents) }
@@ -195,7 +231,7 @@ func (l *LeftOutRows) CheckSettled() error {
 	case !l.Holds():
 		return nil
 	case l.Polled:
-		return hint.Errorf("if consumers may lack them, insert copies of them. "+thenSettle,
+		return hint.Errorf(l.Advice(),
 			"some rows were neither pending nor sent when polling ended, and nothing proves that they were delivered")
 	case !l.ByContent():
 		return hint.Errorf(HowToRelease, "`walferry init` has left out the older rows, or many of them, and nothing proves that they were delivered")
@@ -205,5 +241,13 @@ func (l *LeftOutRows) CheckSettled() error {
 
 // HowToRelease says what a person can do about rows that are left out.
 const HowToRelease = "if consumers may lack them, `walferry replay --from-table --in-place` publishes them. " + thenSettle
+
+// Advice is HowToRelease, unless a replay may leave the rows of l out for their status.
+func (l *LeftOutRows) Advice() string {
+	if l != nil && l.Polled {
+		return "if consumers may lack them, insert copies of them. " + thenSettle
+	}
+	return HowToRelease
+}
 
 const thenSettle = "Once consumers have them, or if they do not need them: `walferry settle --assume-delivered`"

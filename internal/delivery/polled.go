@@ -101,6 +101,16 @@ func (e *Evidence) ByClass(name string, class byte, xid uint64) State {
 	return Unknown
 }
 
+// HasOtherStatus reports whether a row has a status that is neither pending nor sent, or had one when
+// polling ended. Its state is LeftOut, like that of a row which an earlier relay has marked. But its
+// event was never to be sent, so no command publishes it. e may be nil.
+func (e *Evidence) HasOtherStatus(row *table.Row) bool {
+	if row.Class != 0 || e == nil {
+		return row.Class == table.ClassOther
+	}
+	return e.LeftOutRows.hadOtherStatus(headerOf(row), e.streak.SystemID)
+}
+
 // Doubts reports whether ByStreak may return Unknown for a row of table.ClassDelivered.
 func (e *Evidence) Doubts(table string) bool {
 	return e.lossDetected || e.loss.concerns(table) || !e.streak.Tables[table].whole()

@@ -49,7 +49,8 @@ func (s State) Resolved() bool {
 func (s State) Open() bool { return s == DeadLetter || s == Parked }
 
 // Withheld reports whether a repair must not publish the event, even if the broker lacks it. Only `walferry dlq retry`
-// publishes an open dead letter, and only `walferry replay` an event that is LeftOut.
+// publishes an open dead letter, and only `walferry replay` an event that is LeftOut, unless
+// Evidence.HasOtherStatus is true of its row.
 func (s State) Withheld() bool {
 	switch s {
 	case DeadLetter, Parked, Discarded, Superseded, LeftOut, HeldBack, Ignored:

@@ -39,6 +39,8 @@ type Options struct {
 	Evidence *delivery.Evidence // if not nil, what it withholds is left out
 	// Doubted says that some rows were not sent although the Evidence takes them for delivered.
 	Doubted bool
+	// Prints says that no consumer gets the events, so that rows of another status are not left out.
+	Prints bool
 	// BeforeFirst, if not nil, is called before the first event or dead letter is sent.
 	BeforeFirst func(context.Context)
 	// Inflight, if not nil, learns of each event that is sent.
@@ -137,9 +139,7 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 	if it.Known == delivery.Delivered && (c.out.Doubted || c.out.Evidence.Former.Pattern(row) != "") {
 		it.Known = delivery.Unknown
 	}
-	if it.Known == delivery.LeftOut { // only a replay gets here with such a row, and it repeats what consumers have
-		it.Known = delivery.Unknown
-	}
+	it.Known = c.stateToPublish(row, it.Known)
 	switch {
 	case it.Known.Open():
 		c.hold(&row.Event)
@@ -158,6 +158,21 @@ func (c *Command) Row(ctx context.Context, row *table.Row, broken *table.RowErro
 		err = row.Poisoned(e) // the row has no position to name it by
 	}
 	return s, err
+}
+
+// stateToPublish corrects what the Evidence says about a row, so that only a row that is to be sent
+// has a state that is not withheld. The class of a polled row counts even without Evidence.
+func (c *Command) stateToPublish(row *table.Row, known delivery.State) delivery.State {
+	otherStatus := !c.out.Prints && c.out.Evidence.HasOtherStatus(row)
+	switch {
+	case otherStatus && !known.Open():
+		return delivery.LeftOut
+	case known == delivery.LeftOut: // only a replay gets here with such a row, and it repeats what consumers have
+		return delivery.Unknown
+	case row.Class == table.ClassHeld && !known.Withheld():
+		return delivery.HeldBack
+	}
+	return known
 }
 
 func (c *Command) unlessWithheld(ctx context.Context, it *Item) (delivery.State, error) {

@@ -385,6 +385,7 @@ func (c *Counts) Lines() (lines []string) {
 	say(c[delivery.Parked], "wait{s|} for a dead letter with {its|their} key")
 	say(c[delivery.Waiting], "{is|are} left to the bridge, which halts before an earlier event of {its|their} key")
 	say(c[delivery.HeldBack], "{is|are} left to polling, which publishes {it when it meets|them when they meet} progress.where")
+	say(c[delivery.LeftOut], "{is|are} left out, because {its row has|their rows have} a status that is neither pending nor sent")
 	say(c[delivery.Ignored], "{is|are} ignored, because {its topic matches|their topics match} ignore.topics")
 	say(c[delivery.Discarded], "{is|are} left out, because {its dead letter was|their dead letters were} discarded")
 	say(c[delivery.Superseded], "{is|are} left out as superseded: {its|their} topic is compacted, and a later event of {its|their} key was delivered")

@@ -5,6 +5,13 @@ const poll = "internal/poll/"
 // ofPolling are the bugs to plant in the source that polls.
 var ofPolling = []mutant{
 	{
+		name:    "replay-other-status",
+		repeats: "after a switch to the WAL, a replay publishes a row whose status was neither pending nor sent",
+		edits:   []edit{{delivery + "leftout.go", "if l == nil || !l.Polled {", "if l == nil || l.Polled {"}},
+		checker: checker{"./internal/delivery", "TestRowsOfAnotherStatusAreKnownAfterASwitch"},
+		says:    "has another status: false, want true",
+	},
+	{
 		name:    "poll-misses-late-commit",
 		repeats: "a window leaves out the transactions that were running at the last snapshot, as `id > last` does",
 		edits:   []edit{{poll + "xid.go", "pg_snapshot_xmax(%[3]s) or %[4]s)", "pg_snapshot_xmax(%[3]s) or false and %[4]s)"}},

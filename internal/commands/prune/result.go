@@ -63,7 +63,7 @@ func (t *pruner) explainDecision(ctx context.Context, decision delivery.PruneDec
 		if t.wasIgnored.Rows > 0 {
 			return "that walferry has left out, or may have, while ignore.topics had their topics", t.judge.Former.Advice(&t.wasIgnored)
 		}
-		return "that walferry has left out, or may have", delivery.HowToRelease
+		return "that walferry has left out, or may have", t.judge.LeftOutRows.Advice()
 	case delivery.IsInAlarm:
 		return "of periods that have unsent rows, or may have", "`walferry audit` names the periods. " + audit.RepairHint
 	case delivery.IsNotPassed:

@@ -703,6 +703,10 @@ func (s *switchover) readExceptions(ctx context.Context, r *rows) (exceptions, e
 		}
 		return nil
 	})
+	if beyond := leftOut.OtherStatusBeyondLimit(); beyond > 0 {
+		s.tell("warning: more than %d rows are neither pending nor sent. After the switch, a replay from the table would publish %d of them, "+
+			"so delete such rows before a replay", delivery.MaxNamed, beyond)
+	}
 	return exceptions{leftOut: leftOut, owed: owed}, err
 }
 
