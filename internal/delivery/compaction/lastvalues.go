@@ -484,13 +484,17 @@ func (v *LastValues) readRows(ctx context.Context) (_ *rowIndex, err error) {
 			return err
 		}
 		rewritten := snapshot.Order(proven[row.Event.Source]) != table.ByColumn && evidence.Rewritten(row)
-		return rows.add(keyOf(m), v.digestsOf(m), s, rankedRow{
+		ranked := rankedRow{
 			Sort:      ^rank,
 			Rank:      rank,
 			XID:       row.XID,
 			Tombstone: m.Value == nil,
 			Rewritten: rewritten,
-		})
+		}
+		if s == delivery.LeftOut && evidence.HasOtherStatus(row) {
+			return rows.addOtherStatus(v.digestsOf(m), ranked)
+		}
+		return rows.add(keyOf(m), v.digestsOf(m), s, ranked)
 	})
 	return rows, err
 }

@@ -90,6 +90,14 @@ func whyUpdated(ctx context.Context, snapshot *table.Snapshot, queries []table.Q
 	return why, nil
 }
 
+// addOtherStatus stores a row whose status is neither pending nor sent. It supersedes no event. But
+// it may have got that status after it was sent, so a record must still find it.
+func (x *rowIndex) addOtherStatus(n eventDigests, newest rankedRow) error {
+	oldest := newest
+	oldest.Sort = oldest.Rank
+	return cmp.Or(put(x.Table, n.Identity, &newest), put(x.Table, n.ID, &oldest))
+}
+
 // add stores a row with the state s under each digest by which look may ask for
 // it. newest.Sort must be the complement of its rank.
 func (x *rowIndex) add(key delivery.Digest, n eventDigests, s delivery.State, newest rankedRow) error {
