@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"context"
 	"encoding/json"
 
 	"github.com/walferry/walferry/internal/database"
@@ -80,6 +81,20 @@ func (e *Evidence) Classify(queries []table.Query) []table.Query {
 		queries[i].Class = e.Class(queries[i].Table.Schema + "." + queries[i].Table.Name)
 	}
 	return queries
+}
+
+// ClassifyToPublish is e.Classify for a command that publishes rows even if e is nil, or polling's
+// progress cannot be used. The queries then still tell the rows that are not to be sent.
+func ClassifyToPublish(ctx context.Context, db database.DB, e *Evidence, queries []table.Query) ([]table.Query, error) {
+	if e != nil && len(e.streak.classes) > 0 {
+		return e.Classify(queries), nil
+	}
+
+	classes, err := db.Source().Withheld(ctx)
+	for i, q := range queries {
+		queries[i].Class = classes[q.Table.Schema+"."+q.Table.Name]
+	}
+	return queries, err
 }
 
 // ByClass returns the state that a polled row has unless it is a dead letter, or e.loss has it.

@@ -209,6 +209,13 @@ func (r Rows) Class() string {
 		r.unsent(), unsent, r.Delivered(), table.ClassOther, doubt, class, table.ClassDelivered)
 }
 
+// withheldClass is Class for the rows that are held back or have another status, and NULL for the
+// others. The table must have marks.
+func (r Rows) withheldClass() string {
+	return fmt.Sprintf("case %s when '%[2]c' then '%[2]c' when '%[3]c' then '%[3]c' end",
+		r.Class(), table.ClassHeld, table.ClassOther)
+}
+
 // FirstMark tells the marks of walferry from those of the relay before it, whose records cannot be matched with rows.
 type FirstMark struct {
 	XID   uint64 `json:"xid"`   // no mark of walferry has a lower one

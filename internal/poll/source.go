@@ -362,6 +362,28 @@ func (s Source) ProofAfter(ctx context.Context, _ state.Values, _ string) (sourc
 	return s.Proof(ctx)
 }
 
+// Withheld implements source.Source.
+func (s Source) Withheld(ctx context.Context) (map[string]string, error) {
+	conn, err := s.db.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer pg.Disconnect(ctx, conn)
+
+	classes := map[string]string{}
+	for i := range s.db.Tables {
+		t := &s.db.Tables[i]
+		if !t.Progress.Marks() {
+			continue
+		}
+		if err := t.refresh(ctx, conn); err != nil {
+			return nil, err
+		}
+		classes[t.Name()] = t.At(Place{}).withheldClass()
+	}
+	return classes, nil
+}
+
 // AwaitProof implements source.Source. Each row shows whether it is delivered. So it needs a bridge, and fails during a pause, only if all
 // is true and rows are pending.
 func (s Source) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, all bool) (now source.Moment, p source.Proof, err error) {

@@ -44,6 +44,9 @@ type Source interface {
 	// AwaitProof returns the present moment, and a proof by which its rows may be deleted. It waits for the bridge if the proof needs that.
 	// If all is true, it also waits until no row of the moment is pending.
 	AwaitProof(ctx context.Context, conn *pgx.Conn, w Wait, all bool) (Moment, Proof, error)
+	// Withheld returns, by schema.table, a value for table.Query.Class that needs no stored progress.
+	// It tells only the rows of table.ClassHeld and table.ClassOther. A table without such rows has no entry.
+	Withheld(ctx context.Context) (map[string]string, error)
 	// Counts returns the totals of the audit. If passed is true, it first waits until they have each sent row that a read of the tables has found.
 	Counts(ctx context.Context, conn *pgx.Conn, w Wait, passed bool) (audit.Counts, error)
 	// RowUse returns the column that sorts the rows of a table, or "", and how the source records their delivery in the table.

@@ -608,6 +608,9 @@ func (s Slot) ProofAfter(_ context.Context, values state.Values, passed string) 
 	return source.Proof{Values: values, Passed: passed, Polled: state.ProgressCopyKey.In(values, s.db.CheckpointKey()) != nil}, nil
 }
 
+// Withheld implements source.Source. The slot sends each row.
+func (Slot) Withheld(context.Context) (map[string]string, error) { return nil, nil }
+
 // AwaitProof implements source.Source. The streak covers only what the bridge has passed, so it always waits for all rows.
 func (s Slot) AwaitProof(ctx context.Context, conn *pgx.Conn, w source.Wait, _ bool) (now source.Moment, p source.Proof, err error) {
 	if err := s.AwaitMatches(ctx, conn, w); err != nil {
