@@ -51,6 +51,7 @@ func (r *run) openOutput(ctx context.Context) error {
 		}
 		o.Open, o.Timeout = publish.To(o.DB.Broker, cfg), publish.Timeout
 	} else {
+		o.Prints = true
 		r.omitLetters(ctx, &o)
 	}
 	awaitsFile := r.checking && r.Pause && r.DB.Broker.Traits().OneWriter // the bridge has it until the pause

@@ -195,6 +195,13 @@ func (r *run) checkSelected() error {
 			"%d {row was|rows were} left out, because no checkpoint covers {it|them} yet: the bridge publishes {it|them} in order", s.waiting)
 	case r.report.Events == 0 && r.out.Counts[delivery.Ignored] > 0:
 		unmatched = hint.Errorf("remove the entry from ignore.topics first", "nothing was replayed: %d selected {event is|events are} ignored", r.out.Counts[delivery.Ignored])
+	case r.report.Events == 0 && r.out.Counts[delivery.LeftOut] > 0:
+		toSend := "insert a copy with a new id"
+		if r.DB.ReadsTables {
+			toSend = "give it a pending status"
+		}
+		unmatched = hint.Errorf("to publish such a row, "+toSend+". To see it, use --to stdout",
+			"nothing was replayed: %d selected {row has|rows have} a status that is neither pending nor sent", r.out.Counts[delivery.LeftOut])
 	case r.report.Events == 0:
 		unmatched = hint.Errorf(advice, "nothing in %s matches the selection and can be replayed", place)
 	}

@@ -97,7 +97,9 @@ func (r *run) skipped(resolved *database.Resolved) error {
 func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot, resolved *database.Resolved) (queries []table.Query, total int64, err error) {
 	queries = resolved.FitQueries()
 	if r.Lines == nil { // a row that polling holds back may be printed
-		queries = r.evidence.Classify(queries)
+		if queries, err = delivery.ClassifyToPublish(ctx, r.DB, r.evidence, queries); err != nil {
+			return nil, 0, err
+		}
 	}
 	if queries, err = r.Selection.narrow(ctx, snapshot, queries); err != nil {
 		return nil, 0, err
