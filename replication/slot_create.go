@@ -108,6 +108,10 @@ func (s *SlotCreator) Close(ctx context.Context) {
 // copyTimeout is how long copySlot waits for Postgres to drop an abandoned temporary slot of the same name.
 const copyTimeout = 10 * time.Second
 
+// roomTimeout is how long copySlot waits for a free slot. Each leader takes one for a moment when it
+// checks its retention slot, and that may be the only one.
+const roomTimeout = 3 * time.Second
+
 // OpenTransactionsError formats an error for a timeout while waiting for open transactions. Its hint explains how to find and end them.
 func OpenTransactionsError(format string, args ...any) error {
 	return hint.Errorf("end them, by pg_terminate_backend(pid) or, in its database, by ROLLBACK PREPARED 'gid': "+

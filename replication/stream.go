@@ -472,9 +472,12 @@ func (s *Stream) copySlot(ctx context.Context) error {
 	var err error
 	waiting, cancel := context.WithTimeout(ctx, copyTimeout)
 	defer cancel()
-	poll(waiting, func() bool { // retry while the name is taken: a killed process's temporary slot exists until the server notices
+	began := time.Now()
+	poll(waiting, func() bool {
 		results, err = s.conn.Exec(ctx, fmt.Sprintf(copySQL, pg.QuoteLiteral(slot), pg.QuoteLiteral(name), true)).ReadAll()
-		return sqlState(err) != pgerrcode.DuplicateObject
+		nameIsTaken := sqlState(err) == pgerrcode.DuplicateObject // a killed process's slot exists until the server notices
+		mayGetRoom := sqlState(err) == pgerrcode.ConfigurationLimitExceeded && time.Since(began) < roomTimeout
+		return !nameIsTaken && !mayGetRoom
 	})
 	switch {
 	case sqlState(err) == pgerrcode.DuplicateObject:
