@@ -21,10 +21,10 @@ type Pause struct {
 // PausingReplay is a replay in place that has paused the bridge. Until it is complete, old events
 // may be the last of their keys.
 type PausingReplay struct {
-	ID string `json:"id"`
+	ID string `json:"id"` // the ID of the replay
 	// Arguments are those of the command that completes the replay, with KEY in place of a key.
 	Arguments []string `json:"arguments"`
-	Extent    Extent   `json:"extent"`
+	Extent    Extent   `json:"extent"` // the events that it sends
 }
 
 // Command returns the command that completes the replay, as the subject of a sentence.

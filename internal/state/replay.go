@@ -17,13 +17,12 @@ const ReplaySlotPrefix = "walferry_replay_"
 // Replay says how far an unfinished replay has come in one entry. It is the part of a value of
 // Replays or SelectiveReplays that a status shows.
 type Replay struct {
-	ID    string      `json:"id"`
-	Range ReplayRange `json:"range"`
-	// SystemID and Timeline identify the Postgres cluster and timeline that the LSNs belong to.
-	SystemID string    `json:"system_id"`
-	Timeline uint32    `json:"timeline"`
-	Started  time.Time `json:"started"`
-	Time     time.Time `json:"time"` // when the progress was stored
+	ID       string      `json:"id"`        // the value for `--resume`
+	Range    ReplayRange `json:"range"`     // the transactions to replay
+	SystemID string      `json:"system_id"` // the system identifier of the Postgres cluster
+	Timeline uint32      `json:"timeline"`  // the timeline of the LSNs
+	Started  time.Time   `json:"started"`   // when the replay started
+	Time     time.Time   `json:"time"`      // when the progress was stored
 	// Reached is the LSN before which the broker has acknowledged all replayed events.
 	Reached event.LSN `json:"reached"`
 	// Several is true if the replay covers other entries too.

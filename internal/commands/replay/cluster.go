@@ -39,6 +39,13 @@ type Entry struct {
 
 func (e *Entry) name() string { return e.DB.Database.Name }
 
+func namesOf(entries []Entry) (names []string) {
+	for i := range entries {
+		names = append(names, entries[i].name())
+	}
+	return names
+}
+
 // Run replays the entries. It stops at the first that fails.
 func (c *Cluster) Run(ctx context.Context) error {
 	first := &c.Entries[0]
@@ -60,7 +67,9 @@ func (c *Cluster) Run(ctx context.Context) error {
 	}
 
 	// While an entry is read from its tables, no slot would show that the waiting ones will follow.
-	slices.SortStableFunc(entries, func(a, b Entry) int { return compareBool(a.Rows, b.Rows) })
+	fromWAL := slices.DeleteFunc(slices.Clone(entries), func(e Entry) bool { return e.Rows })
+	entries = append(fromWAL, slices.DeleteFunc(entries, func(e Entry) bool { return !e.Rows })...)
+
 	if len(entries) > 1 || first.Pause || entries[0].Unable != nil {
 		var err error
 		if entries, err = prepare(ctx, entries); err != nil {
@@ -68,16 +77,6 @@ func (c *Cluster) Run(ctx context.Context) error {
 		}
 	}
 	return c.takeTurns(ctx, entries)
-}
-
-func compareBool(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return 1
-	}
-	return -1
 }
 
 // prepare checks the entries, and stores their states. It returns those that have events to replay.
@@ -260,6 +259,7 @@ func (c *Cluster) takeTurns(ctx context.Context, entries []Entry) error {
 	var unmatched []error
 	for i := range entries {
 		e := &entries[i]
+		e.whole.remaining = namesOf(entries[i:])
 		c.Begin(&e.Options)
 		report, err := e.replay(ctx)
 		if err == nil && e.Rows && e.whole.stored {
@@ -293,10 +293,7 @@ func abandon(ctx context.Context, remaining []Entry) error {
 		return nil
 	}
 
-	var names []string
-	for _, e := range remaining {
-		names = append(names, e.name())
-	}
+	names := namesOf(remaining)
 	advice := commandFor(remaining, names) + " replays the databases that are not complete"
 	if whole.canResume() {
 		advice = state.Command(state.ResumeArguments(whole.id, true)) + " continues the whole replay"

@@ -220,12 +220,25 @@ func (r *run) preparePause(values state.Values) error {
 		}
 	}
 
-	own := state.PausingReplay{ID: r.report.ID, Arguments: r.arguments(), Extent: extent}
-	if !r.Rows || r.whole.stored {
-		own.Arguments = state.ResumeArguments(r.report.ID, r.whole.several)
-	}
+	own := state.PausingReplay{ID: r.report.ID, Arguments: r.completion(), Extent: extent}
 	r.pausing = &pausing{db: r.DB, own: own, say: r.Say}
 	return nil
+}
+
+// completion returns the arguments of the command that does the rest of the replay, if it is
+// interrupted in this entry.
+func (r *run) completion() []string {
+	if !r.Rows || r.whole.stored {
+		return state.ResumeArguments(r.report.ID, r.whole.several)
+	}
+
+	words := r.arguments()
+	if r.whole.several {
+		for _, name := range r.whole.remaining {
+			words = append(words, "--database", name)
+		}
+	}
+	return words
 }
 
 // extent returns the events that the request asks for.

@@ -18,6 +18,8 @@ type whole struct {
 	limit *rate.Limiter
 	// several is true if the replay covers more than one entry, also if the others are complete.
 	several bool
+	// remaining names the entry whose turn it is, and those after it.
+	remaining []string
 	// stored is true if each entry has a State before its turn, also one that is read from tables.
 	stored bool
 	// resumed is true if an earlier command has begun the replay.
