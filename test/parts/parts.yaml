@@ -617,7 +617,7 @@
     - {in: examples/shop/test, bench: ., flags: -benchtime 1x}
     - {<<: *units, bench: ., flags: -benchmem}
     - {in: test/integration/scale/age, tags: speed, run: TestTimes}
-    - {in: test/integration/scale/cluster, tags: speed, run: TestTimes}
+    - {in: test/integration/scale/cluster test/integration/resend/restart, tags: speed, run: TestTimes}
     - {in: test/integration/scale/distance, tags: speed, run: TestTimes}
     - {in: test/integration/scale/volume, tags: speed, run: TestTimes TestKeepUnderLoad TestCost}
     - {in: test/integration/commands/oncall test/integration/sources/polling test/integration/scale/bounds, tags: speed, run: TestCost}

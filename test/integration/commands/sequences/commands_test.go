@@ -10,7 +10,7 @@ import (
 	"github.com/walferry/walferry/test/integration/commands/sequences/model"
 )
 
-// replay publishes the kept WAL again: all of it, or only what is before one of the commits.
+// replay publishes the kept WAL again: all of it, also with a pause, or only what is before one of the commits.
 func replay(w *world, pick int) {
 	if !w.options[retain] { // it has begun with polling
 		return
@@ -21,13 +21,20 @@ func replay(w *world, pick int) {
 	if from == nil {
 		return
 	}
-	args := []string{"--from-lsn", from[1]}
+	args := []string{"--from", from[1]}
 	if pick%3 == 0 && len(w.db.commits) > 0 {
-		args = append(args, "--to-lsn", w.db.commits[pick/3%len(w.db.commits)])
+		args = append(args, "--until", w.db.commits[pick/3%len(w.db.commits)])
 		w.story.tell("the first %d commits", pick/3%len(w.db.commits)+1)
+	}
+	if pick%3 == 1 {
+		args = append(args, "--pause")
+		w.story.tell("with --pause")
 	}
 	// It may refuse: the range may not be published yet, lack a column, or end with an old value.
 	r = w.story.expect(w.command("replay --in-place", args...), w.exits(0, exitError, exitPoison)...)
+	if strings.Contains(r.output, "The pause stays") {
+		w.story.expect(w.command("resume"), 0)
+	}
 	w.observer.observe(model.Observation{Output: r.output, CaughtUp: state == caughtUp})
 }
 
