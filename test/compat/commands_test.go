@@ -51,10 +51,5 @@ func (v *version) usage(t *testing.T, commands [][]string) facts {
 func TestCommandsAndFlags(t *testing.T) {
 	t.Parallel()
 	commands := latest.commands(t)
-	observe := func(t *testing.T, v *version) facts {
-		f := v.usage(t, commands)
-		delete(f, "walferry reconcile --memory (default 256 MiB)") // the upgrade guide has the step for this break
-		return f
-	}
-	keepsFacts(t, observe, "command walferry shadow", "walferry run --accept-gap")
+	keepsFacts(t, func(t *testing.T, v *version) facts { return v.usage(t, commands) }, "command walferry shadow", "walferry run --accept-gap")
 }

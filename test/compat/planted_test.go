@@ -21,7 +21,8 @@ var planted = newVersion("planted", func() (string, error) {
 		{"saga/*.go", "inbox.Beginner", "inbox.Starter"},
 		{"saga/sagatest/*.go", "Beginner", "Starter"},
 		{"saga/timer.go", "Every", "Period"},
-		{"saga/progress.go", `json:"timeout_ns"`, `json:"timeout"`},
+		{"saga/engine.go", "t.Every", "t.Period"},
+		{"saga/step.go", `json:"timeout_ns"`, `json:"timeout"`},
 		{"consume/subscribe/subscribe.go", `"consume-omitted"`, `"consume-left-out"`},
 		{"consume/subscribe/*.go", "WithInbox", "UsingInbox"},
 		{"consume/*.go", "subscribe.WithInbox", "subscribe.UsingInbox"},
@@ -33,10 +34,10 @@ var planted = newVersion("planted", func() (string, error) {
 		{"cmd/walferry/main.go", "exitConfig = 78", "exitConfig = 77"},
 		{"internal/config/config.go", `yaml:"skip_replicated"`, `yaml:"skip"`},
 		{"internal/config/config.go", "gzip|snappy|", "gzip|"},
-		{"internal/ops/admin/admin.go", "GET /page.js", "GET /script.js"},
+		{"internal/admin/admin.go", "GET /page.js", "GET /script.js"},
 		{"internal/health/monitor/status.go", `json:"waits_for,omitempty"`, `json:"-"`},
 		{"internal/source/status.go", `json:"restart_lag_bytes"`, `json:"restart_lag_bytes,string"`},
-		{"bridge/metrics.go", "lost_offsets_total", "lost_total"},
+		{"internal/bridge/metrics.go", "lost_offsets_total", "lost_total"},
 		{"docs/reference/metrics.md", "lost_offsets_total", "lost_total"},
 	} {
 		if err := replaceIn(filepath.Join(dir, edit.files), edit.from, edit.to); err != nil {

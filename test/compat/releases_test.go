@@ -24,7 +24,8 @@ var (
 	eighth   = release("143742aa")
 	ninth    = release("5a1ea29a")
 	tenth    = release("da4b2144")
-	releases = []*version{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth}
+	eleventh = release("bcf1323e")
+	releases = []*version{first, second, third, fourth, fifth, sixth, seventh, eighth, ninth, tenth, eleventh}
 	latest   = releases[len(releases)-1]
 	today    = newVersion("today", func() (string, error) { return filepath.Abs("../..") })
 )

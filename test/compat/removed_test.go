@@ -13,9 +13,9 @@ func TestExamplesOfAllReleasesAreValid(t *testing.T) {
 	})
 }
 
-// A deployment with type_header continues with the line that the error names, and can go back with it.
+// A deployment with type_header continues with the line that the error names.
 func TestTypeHeaderIsReplaced(t *testing.T) {
-	eachOf(t, thatRun(first, latest), testTypeHeader)
+	eachOf(t, thatRun(first, tenth), testTypeHeader)
 }
 
 func testTypeHeader(t *testing.T, old *version) {
@@ -36,16 +36,11 @@ func testTypeHeader(t *testing.T, old *version) {
 	w.outbox = ofRow + ", columns: {type: kind}"
 	w.publishMessages(ofMessage)
 	publish(today, "2")
-	rounds := 2
-	if old == latest {
-		publish(old, "3")
-		rounds++
-	}
 	var got []string
 	for _, r := range w.records("events") {
 		got = append(got, header(r, "of-row")+"/"+header(r, "of-message"))
 	}
-	if want := slices.Repeat([]string{"Placed/", "/Paid", "/"}, rounds); !slices.Equal(got, want) {
+	if want := slices.Repeat([]string{"Placed/", "/Paid", "/"}, 2); !slices.Equal(got, want) {
 		t.Errorf("got the headers %q, want %q", got, want)
 	}
 }

@@ -50,12 +50,6 @@ func eachTagged(t types.Type, key, path string, outer []types.Type, visit func(p
 	}
 }
 
-// newDefaults are the keys whose default differs from that of the latest release. Each has a step in the upgrade guide.
-var newDefaults = []string{".kafka.compression"}
-
-// The latest release shows this key only as deprecated.
-const deprecatedKey = ".type_header"
-
 // The binary must accept the released example, which has every key. The tags have the defaults and the possible values.
 func TestConfigurationKeys(t *testing.T) {
 	t.Parallel()
@@ -69,12 +63,8 @@ func TestConfigurationKeys(t *testing.T) {
 				continue
 			}
 			eachTagged(s, "yaml", "", nil, func(path string, tag reflect.StructTag) {
-				if strings.HasSuffix(path, deprecatedKey) {
-					return
-				}
 				f.add("key %s", path)
-				hasNewDefault := slices.Contains(newDefaults, strings.TrimPrefix(path, ".databases"))
-				if !strings.Contains(tag.Get("yaml"), ",required") && !hasNewDefault {
+				if !strings.Contains(tag.Get("yaml"), ",required") {
 					f.add("key %s has the default %q", path, tag.Get("default"))
 				}
 				for _, value := range strings.Fields(strings.ReplaceAll(tag.Get("enum"), "|", " ")) {
@@ -107,9 +97,7 @@ func TestDeclaredJSONFields(t *testing.T) {
 					fewest = missing
 				}
 			}
-			// The upgrade guide has the step for this break.
-			isLeftoverSQL := slices.Contains([]string{"[.remove]", "[.leftover_slots.remove]"}, fmt.Sprint(fewest))
-			if len(fewest) > 0 && !isLeftoverSQL {
+			if len(fewest) > 0 {
 				breaks = append(breaks, fmt.Sprintf("fields %s of %s", fewest, place))
 			}
 		}

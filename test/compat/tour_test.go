@@ -68,7 +68,7 @@ func (t tour) publish() {
 	} {
 		t.see("streaming", command)
 	}
-	for _, route := range regexp.MustCompile(`"GET (/[^"{]*)`).FindAllStringSubmatch(latest.read(t.T, "internal/ops/admin/admin.go"), -1) {
+	for _, route := range regexp.MustCompile(`"GET (/[^"{]*)`).FindAllStringSubmatch(latest.read(t.T, "internal/admin/admin.go"), -1) {
 		head, body := t.get(route[1])
 		t.add("GET %s answers %s", route[1], head)
 		t.addJSON("GET "+route[1], body)

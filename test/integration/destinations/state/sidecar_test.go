@@ -303,7 +303,8 @@ func TestTwoInstancesOnOneDiskNoticeAGap(t *testing.T) {
 	}
 }
 
-func TestAFileOfTheLastRelease(t *testing.T) {
+// Release 0.10.0 keeps no checkpoint beside the file.
+func TestAFileOfAReleaseWithoutACheckpoint(t *testing.T) {
 	world.Parallel(t)
 	release, today := site.Release(t, "da4b2144"), site.Binary(t)
 	f := plainFile{site.New(t)}

@@ -14,7 +14,10 @@ import (
 // chosenReleases returns the releases that RELEASES names, the oldest first.
 func chosenReleases(t *testing.T) []string {
 	t.Helper()
-	releases := []string{"4f91ac5", "53e50a4", "9855163", "5ef01bc9", "360d06b3", "0af8acb7", "72e1db4f", "143742aa", "5a1ea29a", "da4b2144"}
+	releases := []string{
+		"4f91ac5", "53e50a4", "9855163", "5ef01bc9", "360d06b3", "0af8acb7", "72e1db4f", "143742aa",
+		"5a1ea29a", "da4b2144", "bcf1323e",
+	}
 	switch choice := os.Getenv("RELEASES"); choice {
 	case "", "all":
 		return releases
