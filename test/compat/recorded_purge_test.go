@@ -1,0 +1,89 @@
+package compat
+
+import (
+	"strconv"
+	"testing"
+)
+
+const (
+	letterStream = "walferry_dead_letters"
+	// purgedSubject has the number of messages that purges have deleted from letterStream.
+	purgedSubject = "__walferry." + letterStream + ".v1.purged"
+	// additionHeader tells one addition to that number from another.
+	additionHeader = "walferry-addition"
+)
+
+// purgeRecording is the stream of dead letters after a purge by a release.
+type purgeRecording struct {
+	Messages []message
+	Deleted  int // the messages that the stream has had beside these
+}
+
+// recordPurge lets a release discard two dead letters, and purge only the first.
+func recordPurge(t *testing.T, old *version) purgeRecording {
+	d := newDeployment(t, "wal-jetstream")
+	d.ok(old, "init")
+	d.insert("b1!", "c1!")
+	d.publish(old, "z1")
+
+	discardOldest := func() {
+		d.ok(old, "dlq", "discard", letterName.FindString(d.ok(old, "dlq", "list", "--json")))
+	}
+	bridge := d.run(old, "streaming")
+	discardOldest()
+	d.ok(old, "dlq", "purge")
+	discardOldest()
+	bridge.stop().exits(0)
+
+	state := must(d.js.Stream(t.Context(), letterStream))(t).CachedInfo().State
+	return purgeRecording{Messages: d.messages(letterStream), Deleted: int(state.LastSeq - state.Msgs)}
+}
+
+// restorePurge fills the empty stream of dead letters, which then lacks as many messages as the
+// recorded one.
+func (d deployment) restorePurge(r purgeRecording) {
+	d.restoreStream(letterStream, r.Messages)
+
+	stream := must(d.js.Stream(d.Context(), letterStream))(d.T)
+	for range r.Deleted {
+		stored := must(d.js.Publish(d.Context(), "__walferry."+letterStream+".deleted", nil))(d.T)
+		check(d.T, stream.DeleteMsg(d.Context(), stored.Sequence))
+	}
+}
+
+// purged returns the number of purged messages, and the name of the last addition to it.
+func (d deployment) purged() (count int, addition string) {
+	d.Helper()
+	stream := must(d.js.Stream(d.Context(), letterStream))(d.T)
+	last := must(stream.GetLastMsgForSubject(d.Context(), purgedSubject))(d.T)
+	return must(strconv.Atoi(string(last.Data)))(d.T), last.Header.Get(additionHeader)
+}
+
+// A missing message that the recorded number does not explain counts as an expired dead letter,
+// which stops all pruning. So does a purge that takes the recorded addition for its own.
+func TestRecordedPurgeIsNoExpiry(t *testing.T) {
+	eachOf(t, since(eleventh), func(t *testing.T, old *version) {
+		r := recordingOf(t, old, "purge", func() purgeRecording { return recordPurge(t, old) })
+
+		d := newDeployment(t, "wal-jetstream")
+		d.ok(today, "init")
+		d.publish(today, "a1")
+		d.restorePurge(r)
+		recordedCount, recordedAddition := d.purged()
+		if recordedCount == 0 || recordedAddition == "" {
+			t.Fatalf("got the recorded number %d and addition %q, want both", recordedCount, recordedAddition)
+		}
+		contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 row")
+
+		d.publish(today, "a2")
+		d.ok(today, "dlq", "purge")
+		count, addition := d.purged()
+		if count != recordedCount+1 {
+			t.Errorf("got %d purged messages, want %d", count, recordedCount+1)
+		}
+		if addition == "" || addition == recordedAddition {
+			t.Errorf("got the addition %q, want a new one", addition)
+		}
+		contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 row")
+	})
+}
