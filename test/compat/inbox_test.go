@@ -7,23 +7,32 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 )
 
+func (w *world) createBillingTables() {
+	w.Helper()
+	w.exec(`create table inbox (consumer text, id text, handled_at timestamptz default now(), primary key (consumer, id));
+		create table invoices (id text, version text);
+		create table deliveries (id text, version text)`)
+}
+
+// startBilling starts testdata/billing with the packages of v, as a static member of its group.
+func (w *world) startBilling(v *version, member string) *process {
+	w.Helper()
+	binary, broker := must(v.program("billing"))(w.T), must(kafkaAddr())(w.T)
+	return launch(w.T, binary, w.dir, w.dsn, broker, w.prefix, member, v.name)
+}
+
 // A group has one member of each version, and both are killed under load. Each successor has the other version.
 func TestTwoVersionsShareAnInboxWithSerialIDs(t *testing.T) {
 	eachReleaseFrom(t, tenth, func(t *testing.T, old *version) {
 		const rounds, each = 4, 300
 		w := newWorld(t)
-		w.exec(`create table inbox (consumer text, id text, handled_at timestamptz default now(), primary key (consumer, id));
-			create table invoices (id text, version text);
-			create table deliveries (id text, version text)`)
+		w.createBillingTables()
 		must(kadm.NewClient(must(kafkaClient())(t)).CreateTopic(t.Context(), 4, 1, nil, w.prefix+"events"))(t)
 		w.ok(today, "init")
 		bridge := w.run(today, "streaming")
-		start := func(member string, v *version) *process {
-			return launch(t, must(v.program("billing"))(t), w.dir, w.dsn, must(kafkaAddr())(t), w.prefix, member, v.name)
-		}
 		versions := [2]*version{old, today}
 		for round := range rounds {
-			a, b := start("a", versions[round%2]), start("b", versions[1-round%2])
+			a, b := w.startBilling(versions[round%2], "a"), w.startBilling(versions[1-round%2], "b")
 			w.exec(`insert into outbox (id, aggregatetype, aggregateid, type, payload)
 				select n, 'order', n % 40, 'Placed', json_build_object('n', n) from generate_series($1::int, $2) n`,
 				round*each+1, (round+1)*each)
