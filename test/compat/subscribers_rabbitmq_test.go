@@ -94,22 +94,28 @@ func (r rabbitGroup) dump() map[string][]message {
 }
 
 func (r rabbitGroup) restore(all map[string][]message) {
+	for queue, exchange := range groupQueues {
+		r.publish(exchange, all[queue])
+	}
+}
+
+// publish sends messages with their subjects as routing keys.
+func (r rabbitGroup) publish(exchange string, messages []message) {
 	channel := must(r.conn.Channel())(r.t)
 	defer channel.Close()
 	check(r.t, channel.Confirm(false))
-	for queue, exchange := range groupQueues {
-		for _, m := range all[queue] {
-			p := amqp.Publishing{
-				Headers: amqp.Table{}, Body: m.Data,
-				MessageId: m.Properties.ID, Type: m.Properties.Type,
-				ContentType: m.Properties.ContentType, Timestamp: m.Properties.Time,
-			}
-			for name := range m.Headers {
-				p.Headers[name] = m.Headers.Get(name)
-			}
-			if !must(channel.PublishWithDeferredConfirm(exchange, m.Subject, false, false, p))(r.t).Wait() {
-				r.t.Fatalf("RabbitMQ has refused a message for %s", queue)
-			}
+
+	for _, m := range messages {
+		p := amqp.Publishing{
+			Headers: amqp.Table{}, Body: m.Data,
+			MessageId: m.Properties.ID, Type: m.Properties.Type,
+			ContentType: m.Properties.ContentType, Timestamp: m.Properties.Time,
+		}
+		for name := range m.Headers {
+			p.Headers[name] = m.Headers.Get(name)
+		}
+		if !must(channel.PublishWithDeferredConfirm(exchange, m.Subject, false, false, p))(r.t).Wait() {
+			r.t.Fatalf("RabbitMQ has refused a message for %s", m.Subject)
 		}
 	}
 }

@@ -30,10 +30,10 @@ func (g group) subscribe(v *version, behaviour ...string) *process {
 }
 
 // join lets v prepare the broker, and start the group once.
-func (g group) join(v *version) {
+func (g group) join(v *version, behaviour ...string) {
 	g.Helper()
 	g.ok(v, "init")
-	consumer := g.subscribe(v)
+	consumer := g.subscribe(v, behaviour...)
 	consumer.AwaitOutput(serviceIsReady)
 	consumer.stop().exits(0)
 }

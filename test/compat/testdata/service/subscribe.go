@@ -30,7 +30,8 @@ func newConsumer(cfg subscribe.Config, handle subscribe.Handler, url string) sub
 	return must(natsjs.New(cfg, handle, js))
 }
 
-// subscribeToEvents has the arguments URL [wait=ID] [refuse=ID] [crash=ID], and prints the other events.
+// subscribeToEvents has the arguments URL [topic=TOPIC] [wait=ID] [refuse=ID] [crash=ID], and prints
+// the other events.
 func subscribeToEvents(ctx context.Context, args []string) {
 	handle := func(_ context.Context, m event.Message) error {
 		id := m.Headers["id"]
@@ -47,6 +48,11 @@ func subscribeToEvents(ctx context.Context, args []string) {
 		return nil
 	}
 	cfg := subscribe.Config{Group: "billing", Topics: []string{"shop.events"}, Attempts: 2, DeadLetters: "billing.dead"}
+	for _, arg := range args {
+		if topic, ok := strings.CutPrefix(arg, "topic="); ok {
+			cfg.Topics = []string{topic}
+		}
+	}
 	consumer := newConsumer(cfg, handle, args[0])
 	go func() {
 		for consumer.Ready() != nil {
