@@ -38,7 +38,7 @@ func readTimelines(ctx context.Context, conn *pgconn.PgConn, server Server) (Tim
 	if id.Timeline > 1 { // timeline 1 has no history file
 		history, err = pglogrepl.TimelineHistory(ctx, conn, id.Timeline)
 		if withheld(err) && !conn.IsClosed() {
-			return withoutHistory(server.Timeline), nil
+			return UnknownTimelines(server.Timeline), nil
 		}
 		if err != nil {
 			return nil, fmt.Errorf("read the history of timeline %d: %w", id.Timeline, err)

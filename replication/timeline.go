@@ -16,8 +16,8 @@ type timeline struct {
 	end event.LSN // the first LSN that lies on a later timeline
 }
 
-// withoutHistory returns the Timelines of a server that does not tell its history. All of its WAL counts as of the current timeline.
-func withoutHistory(current uint32) Timelines { return Timelines{{}, {current, math.MaxUint64}} }
+// UnknownTimelines returns the Timelines of a server that does not tell its history. All of its WAL counts as of the current timeline.
+func UnknownTimelines(current uint32) Timelines { return Timelines{{}, {current, math.MaxUint64}} }
 
 // Known reports whether the server has told its history. If not, it is not known where the current timeline began, nor what came before.
 func (t Timelines) Known() bool { return len(t) == 0 || t[0].id != 0 }

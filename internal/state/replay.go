@@ -83,8 +83,11 @@ func Command(arguments []string) string {
 // Progress says whether the replay runs, and how far it has come. It follows the word "replay".
 func (r Replay) Progress() string {
 	what := fmt.Sprintf("%s, from %s to %s,", r.ID, r.Range.From, r.Range.To)
-	if r.Running {
+	switch {
+	case r.Running:
 		return fmt.Sprintf("%s is running, and has reached %s", what, r.Reached)
+	case r.Several && r.Reached == r.Range.From: // it may be running on another server
+		return what + " waits for another database, or was interrupted before it has begun here"
 	}
 	return fmt.Sprintf("%s was interrupted at %s, %s", what, r.Reached, r.Time.Format(time.RFC3339))
 }

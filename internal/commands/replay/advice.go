@@ -93,11 +93,16 @@ func (q Request) arguments() (words []string) {
 // tables come first, because the nearest range lacks events. But only that has deleted rows.
 func (o *Options) startsEarly(w *Window, end event.LSN) string {
 	advice := o.tableAdvice()
+	if q := o.Request; q.FromLSN != 0 && q.FromLSN < w.earliest { // no checkpoint tells which rows are after it
+		q.FromLSN = 0
+		advice = o.commandOf(q) + fromTables
+	}
+
 	endsBefore := end != 0 && end <= w.From || o.Request.endsBefore(w)
 	if overlaps := w.From <= w.To && !endsBefore; overlaps && o.Command != nil {
 		advice += ". Or " + o.overlap(w, Correction{From: w.From}, end)
 	}
-	if w.hasMoved {
+	if hasMoved := w.earliest < w.From; hasMoved {
 		advice += ". " + keepMore
 	}
 	return advice

@@ -56,38 +56,47 @@ func replayError(db *database.DB, err error, tableAdvice string) error {
 
 // explain returns err as a *bridge.Error whose hint has the ways on. left is the pause that stays, or nil.
 func (r *run) explain(err error, left *state.Pause) error {
-	isInterrupted := errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
+	mayPass := errors.Is(err, errLifted)
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, context.Canceled):
+		mayPass = true
 		err = &hint.Error{Reason: "the replay was interrupted"}
-	case isInterrupted:
+	case errors.Is(err, context.DeadlineExceeded):
+		mayPass = true
 		err = &hint.Error{Reason: "the replay was interrupted: " + err.Error()}
-	}
-	mustStartAgain := isInterrupted || errors.Is(err, errLifted)
-	if !r.Rows {
+	case !r.Rows:
 		err = replayError(&r.DB, err, r.tableAdvice())
 	}
 
 	explained, _ := errors.AsType[*bridge.Error](bridge.Explain(r.DB.Database.Name, err))
-	add := func(advice string) { explained.Hint = strings.TrimPrefix(explained.Hint+". "+advice, ". ") }
-	lacksWAL := strings.Contains(explained.Hint, fromTables) // so --resume would fail too
-	switch {
-	case lacksWAL && r.Pause && (left != nil && left.Replay != nil || r.earlierPause() != nil):
-		add("The pause stays until then. Or " + state.AbandonHint)
-	case left != nil && left.Replay != nil:
-		add("The pause stays: " + left.Hint())
-	case lacksWAL, r.checking, r.probing:
-	case explained.Hint != "" && !r.Pause && !r.whole.several:
-	case r.whole.canResume():
-		add("to continue it: " + state.Command(state.ResumeArguments(r.whole.id, r.whole.several)))
-	case r.pausing != nil && r.pausing.published:
-		add(r.commandOf(r.Request) + " starts it again")
-	case mustStartAgain:
-		add("start it again")
+	if way := r.wayOn(explained.Hint, left, mayPass); way != "" {
+		explained.Hint = strings.TrimPrefix(explained.Hint+". "+way, ". ")
 	}
 	return explained
+}
+
+// wayOn returns what follows the advice about the cause of a failure, or "".
+func (r *run) wayOn(advice string, left *state.Pause, mayPass bool) string {
+	leavesPause := left != nil && left.Replay != nil
+	lacksWAL := strings.Contains(advice, fromTables) // so --resume would fail too
+	isSimple := !r.Pause && !r.whole.several         // so nothing is left half done that the advice omits
+	switch {
+	case lacksWAL && r.Pause && (leavesPause || r.earlierPause() != nil):
+		return "The pause stays until then. Or " + state.AbandonHint
+	case leavesPause:
+		return "The pause stays: " + left.Hint()
+	case lacksWAL, r.checking, r.probing, advice != "" && isSimple:
+		return ""
+	case r.whole.canResume():
+		return "to continue it: " + state.Command(state.ResumeArguments(r.whole.id, r.whole.several))
+	case r.pausing != nil && r.pausing.published:
+		return state.Command(r.completion()) + " starts it again"
+	case mayPass:
+		return "start it again"
+	}
+	return ""
 }
 
 // earlierPause returns the replay that had paused the bridge when this one began, or nil.

@@ -164,7 +164,7 @@ func (r *run) leftOut(ctx context.Context, ev *decode.Event, cause error) error 
 	switch kind := publish.KindOf(&r.DB, cause); {
 	case kind == "" && !fromTable:
 		return cause
-	case kind != state.KindParked && r.isUnsent(ev.Position): // no later event may overtake it
+	case kind != state.KindParked && r.end.isUnsent(ev.Position): // no later event may overtake it
 		return wal.ErrEnd
 	case poison && kind != state.KindParked && kind != route.TooLarge && !r.Target.InPlace: // the prefix may be at fault
 		if _, poison = errors.AsType[*route.PoisonError](route.New(r.DB.RouteConfig()).Fill(ctx, &route.Message{}, ev)); !poison {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,10 +13,13 @@ import (
 	"github.com/walferry/walferry/internal/commands"
 	"github.com/walferry/walferry/internal/commands/pause"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/instance"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/wait"
+	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
+	"github.com/walferry/walferry/internal/table"
 )
 
 // A replay in place leaves each key with its newest event if it ends where the bridge stands, and
@@ -33,7 +37,9 @@ const effectTimeout = time.Minute
 type pausing struct {
 	db  database.DB
 	own state.PausingReplay
-	say func(string)
+	// sends has the events that this command sends. If it resumes a replay, those are only the rest.
+	sends state.Extent
+	say   func(string)
 
 	// found is the pause from before this replay, or nil.
 	found *state.Pause
@@ -41,7 +47,8 @@ type pausing struct {
 	held *state.Pause
 	// stopped is the checkpoint at which the bridge has stopped. It is nil with polling.
 	stopped *checkpoint.Checkpoint
-	// published is true once a record of this replay may have reached the broker.
+	// published is true once a record of this replay may have reached the broker, or once the replay
+	// has inherited the work of another.
 	published bool
 
 	lock     *pgx.Conn
@@ -96,7 +103,7 @@ func notInEffect(holder string, err error) error {
 
 // completes reports whether this replay finishes the work of the replay that has stored a pause.
 func (p *pausing) completes(other *state.Pause) bool {
-	return other.Replay != nil && (other.Replay.ID == p.own.ID || p.own.Extent.Covers(other.Replay.Extent))
+	return other.Replay != nil && (other.Replay.ID == p.own.ID || p.sends.Covers(other.Replay.Extent))
 }
 
 // owns reports whether a pause, which may be nil, is that of this replay.
@@ -104,11 +111,14 @@ func (p *pausing) owns(stored *state.Pause) bool {
 	return stored != nil && stored.Replay != nil && stored.Replay.ID == p.own.ID
 }
 
+// tookOver reports whether this replay has made the pause of another replay its own.
+func (p *pausing) tookOver() bool { return p.owns(p.held) && p.found != nil && !p.owns(p.found) }
+
 func (p *pausing) announce() {
 	switch {
 	case !p.owns(p.held):
 		p.say("walferry is already " + p.held.String())
-	case p.found != nil && !p.owns(p.found):
+	case p.tookOver():
 		p.say("took over the pause of replay " + p.found.Replay.ID)
 	default:
 		p.say("paused until the replay is complete")
@@ -163,8 +173,25 @@ func (p *pausing) lift(ctx context.Context) error {
 		return err
 	}
 	p.held = nil
+	p.awaitBridge(ctx)
 	p.say("resumed")
 	return nil
+}
+
+// bridgeTimeout limits the wait for an instance to continue after the pause.
+const bridgeTimeout = 5 * time.Second
+
+// awaitBridge gives a running instance time to take the source again. Otherwise the next entry would
+// be paused too, and `walferry status` would advise starting walferry.
+func (p *pausing) awaitBridge(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, bridgeTimeout)
+	defer cancel()
+
+	_, instances, _ := instance.Read(ctx, p.db) // the pause has ended either way
+	canContinue := func(i instance.Instance) bool { return !i.Status.State.Halted() }
+	if instances.Live().Find(canContinue) != nil {
+		pause.AwaitBridge(ctx, p.db, source.Hold{})
+	}
 }
 
 // close releases the lock. If the replay has failed before its first record, close first puts back
@@ -221,8 +248,26 @@ func (r *run) preparePause(values state.Values) error {
 	}
 
 	own := state.PausingReplay{ID: r.report.ID, Arguments: r.completion(), Extent: extent}
-	r.pausing = &pausing{db: r.DB, own: own, say: r.Say}
+	r.pausing = &pausing{db: r.DB, own: own, sends: extent, say: r.Say}
+	if r.resumed != nil {
+		r.pausing.sends = state.Extent{From: r.resumed.Reached, Selection: extent.Selection}
+	}
 	return nil
+}
+
+// inherit deletes the state of the replay whose pause this one has taken over, so that only one of
+// the two is offered. From here on, a failure leaves the pause with this replay.
+func (r *run) inherit(ctx context.Context) error {
+	if !r.pauses() || !r.pausing.tookOver() {
+		return nil
+	}
+	r.pausing.published = true
+
+	earlier := r.pausing.found.Replay
+	if r.Rows && slices.Contains(earlier.Arguments, "--resume") {
+		r.warn("a key keeps the old value that replay " + earlier.ID + " has sent if its newest event has no row")
+	}
+	return putState(ctx, r.DB, earlier.ID, nil)
 }
 
 // completion returns the arguments of the command that does the rest of the replay, if it is
@@ -267,6 +312,28 @@ func (s *Selection) hash() string {
 	return state.Hash(encoded)
 }
 
+// checkOrder fails if the rows of a table cannot be read in the order of their events. The replay
+// would then itself leave an old value last.
+func (r *run) checkOrder(ctx context.Context, snapshot *table.Snapshot, q table.Query) error {
+	order := snapshot.Order(q)
+	if !r.Pause || order == table.ByColumn {
+		return nil
+	}
+
+	name := q.Table.Schema + "." + q.Table.Name
+	updated, err := commands.Updated(ctx, snapshot, []table.Query{q})
+	switch {
+	case err != nil:
+		return err
+	case updated[name]:
+		return hint.Errorf("set outbox.order_column to a column that has the order of the events. Or replay from the WAL, or without --pause",
+			"the newest event of a key is not known: %s has no order column, and an updated row sorts as a new one", name)
+	case order == table.ByXID:
+		r.warn("a key can end with an old value if its events were written by concurrent transactions, because " + name + " has no order column")
+	}
+	return nil
+}
+
 // endPause is the last step of a replay whose events are all acknowledged.
 func (r *run) endPause(ctx context.Context) error {
 	if !r.pauses() {
@@ -291,7 +358,7 @@ func (r *run) forgetCovered(ctx context.Context) error {
 
 	var errs []error
 	for _, s := range statesIn(values, r.DB.CheckpointKey()) {
-		if s.Pause && s.ID != r.report.ID && r.pausing.own.Extent.Covers(s.extent()) {
+		if s.Pause && s.ID != r.report.ID && r.pausing.sends.Covers(s.rest()) {
 			errs = append(errs, putState(ctx, r.DB, s.ID, nil))
 		}
 	}

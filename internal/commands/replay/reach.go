@@ -3,6 +3,7 @@ package replay
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -10,6 +11,7 @@ import (
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/wal"
 	"github.com/walferry/walferry/replication"
 )
@@ -37,7 +39,21 @@ func FindReach(ctx context.Context, db database.DB, saved []Saved) error {
 	var slot *replication.Slot
 	var found checkpoint.ServerState
 	err := withConnection(ctx, db, func(conn *pgx.Conn) (err error) {
-		slot, found, err = readRetention(ctx, db, conn)
+		var server replication.Server
+		if slot, server, err = readRetention(ctx, db, conn); err != nil {
+			return err
+		}
+		found = checkpoint.ServerState{SystemID: server.SystemID, WALEnd: slot.SnapshotLSN}
+
+		// Only a role with REPLICATION can read the history, and it matters only after a promotion.
+		isEarlier := func(s Saved) bool {
+			return s.Checkpoint.SystemID == server.SystemID && s.Checkpoint.Timeline < server.Timeline
+		}
+		if slices.ContainsFunc(saved, isEarlier) {
+			found.Timelines, err = replication.ReadTimelines(ctx, pg.TargetOf(conn), server)
+		} else {
+			found.Timelines = replication.UnknownTimelines(server.Timeline)
+		}
 		return err
 	})
 	keepsNoWAL := errors.Is(err, errNoRetention) || errors.Is(err, replication.ErrNoSlot) || wal.IsLost(err)

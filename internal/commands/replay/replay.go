@@ -87,10 +87,9 @@ type run struct {
 	fail       context.CancelCauseFunc
 	at         event.LSN // end LSN of the last transaction read, for progress reports; keepalives may run ahead of a large unsent transaction
 
-	pausing    *pausing       // nil without Pause
-	unsent     event.Position // the first place that the paused bridge has not passed; zero without a pause
-	overshoots bool           // the replay continues after unsent: see takeEnd
-	closed     bool           // closeOutput has run
+	pausing *pausing // nil without Pause
+	end     pausedEnd
+	closed  bool // closeOutput has run
 
 	warning   sync.Mutex         // guards report.Warnings
 	history   []checkpoint.Entry // see Window.historyFrom; nil for a resumed replay
@@ -194,7 +193,9 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 	if err := r.saveState(ctx); err != nil {
 		return err
 	}
-	r.markBegun()
+	if err := r.begin(ctx); err != nil {
+		return err
+	}
 
 	// Start streaming last, because from then on Postgres expects replies to its keepalives.
 	end, err := r.startReading(ctx)
@@ -209,6 +210,7 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 		}
 	}
 	end()
+	err = r.excuseOvershoot(ctx, err)
 
 	// The pause ends before the state is deleted, or a kill between the two would leave no way to resume.
 	if err == nil {
@@ -217,13 +219,14 @@ func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {
 	return r.finish(ctx, err)
 }
 
-// markBegun notes that events may be published from now on.
-func (r *run) markBegun() {
+// begin is the last step before events are published.
+func (r *run) begin(ctx context.Context) error {
 	if r.DryRun || r.Lines != nil {
-		return
+		return nil
 	}
 	r.whole.begun = true
 	r.whole.stored = r.whole.stored || !r.Rows
+	return r.inherit(ctx)
 }
 
 // prepare loads the state of a replay that is resumed, and what is known of its pause. values may be

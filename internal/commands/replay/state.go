@@ -102,10 +102,9 @@ func (s *State) request() Request {
 	return q
 }
 
-// extent returns the events of a replay with a pause.
-func (s *State) extent() state.Extent {
-	q := s.request()
-	return state.Extent{From: q.FromLSN, Since: q.FromTime, Selection: s.Selection.hash()}
+// rest returns the events that a replay with a pause has yet to send.
+func (s *State) rest() state.Extent {
+	return state.Extent{From: s.Reached, Since: s.Range.Since, Selection: s.Selection.hash()}
 }
 
 // restore gives o the flags of the replay that has stored s.

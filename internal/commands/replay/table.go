@@ -119,6 +119,9 @@ func (r *run) chooseRows(ctx context.Context, snapshot *table.Snapshot, resolved
 		if skips {
 			continue
 		}
+		if err := r.checkOrder(ctx, snapshot, *q); err != nil {
+			return nil, 0, err
+		}
 		n, err := r.bound(ctx, snapshot, start, q, &counts)
 		if err != nil {
 			return nil, 0, err
@@ -144,7 +147,9 @@ func (r *run) readTables(ctx context.Context, snapshot *table.Snapshot, resolved
 		return err
 	}
 	r.announceOrder(ctx)
-	r.markBegun()
+	if err := r.begin(ctx); err != nil {
+		return err
+	}
 
 	var read int64
 	return snapshot.ReadAll(ctx, queries, func(row *table.Row, broken *table.RowError) error {

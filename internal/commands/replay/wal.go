@@ -35,7 +35,7 @@ func (r *run) pump(ctx context.Context) error {
 	}
 	err := r.copy.Run(ctx, context.WithoutCancel(ctx), &inRange{run: r})
 	if t, refused := wal.Unsendable(r.copy.Decoder, err); refused {
-		if r.isUnsent(t.Next) { // the bridge halts there itself
+		if r.end.isUnsent(t.Next) { // the bridge halts there itself
 			return nil
 		}
 		advice := "everything before that event is replayed. "
@@ -68,7 +68,10 @@ func (h *inRange) Event(ctx context.Context, m *replication.Message, ev *decode.
 		h.ended = now
 		h.inflight.EndChunk()
 	}
-	if h.endsAt(ev.Position) {
+	switch ends, err := h.endsAt(ctx, ev); {
+	case err != nil:
+		return err
+	case ends:
 		return h.endInside()
 	}
 	if h.outside(ev.Position) {

@@ -46,7 +46,7 @@ type Window struct {
 	Warning string `json:"-"`
 
 	entries  []checkpoint.Entry // the past checkpoints between From and To, oldest first
-	hasMoved bool               // a past or saved checkpoint is before From
+	earliest event.LSN          // of all past and saved checkpoints
 }
 
 // String describes the window in LSNs and times.
@@ -79,10 +79,15 @@ func ReadWindow(ctx context.Context, db database.DB) (w *Window, err error) {
 		if err != nil {
 			return err
 		}
-		slot, found, err := readRetention(ctx, db, conn)
+		slot, server, err := readRetention(ctx, db, conn)
 		if err != nil {
 			return err
 		}
+		timelines, err := replication.ReadTimelines(ctx, pg.TargetOf(conn), server)
+		if err != nil {
+			return err
+		}
+		found := checkpoint.ServerState{Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines, WALEnd: slot.SnapshotLSN}
 		if w, err = p.window(slot.ConfirmedFlush, found); err != nil {
 			return err
 		}
@@ -91,30 +96,27 @@ func ReadWindow(ctx context.Context, db database.DB) (w *Window, err error) {
 		if err := p.warnOfLaterChanges(ctx, conn, db.Database.Publication, w.From, warn); err != nil {
 			return err
 		}
-		p.warnOfRepair(found.Timelines, w.From, warn)
+		p.warnOfRepair(timelines, w.From, warn)
 		return w.markRunning(ctx, conn)
 	})
 	return w, bridge.Explain(db.Database.Name, replayError(&db, err, tableAdvice))
 }
 
-// readRetention returns the retention slot, and the history of its server. It fails if the slot cannot be replayed.
-func readRetention(ctx context.Context, db database.DB, conn *pgx.Conn) (_ *replication.Slot, found checkpoint.ServerState, _ error) {
-	slot, err := replication.ReadSlot(ctx, conn, db.Database.RetentionSlot())
-	if err != nil {
-		return nil, found, err
+// readRetention returns the retention slot, and its server. It fails if the slot cannot be replayed.
+func readRetention(ctx context.Context, db database.DB, conn *pgx.Conn) (slot *replication.Slot, server replication.Server, err error) {
+	if slot, err = replication.ReadSlot(ctx, conn, db.Database.RetentionSlot()); err != nil {
+		return nil, server, err
 	}
-	server, err := replication.ReadServer(ctx, conn)
-	if err != nil {
-		return nil, found, err
+	if server, err = replication.ReadServer(ctx, conn); err != nil {
+		return nil, server, err
 	}
 	if err := slot.Check(server.Database); err != nil {
-		return nil, found, err
+		return nil, server, err
 	}
 	if err := wal.CheckWAL(ctx, conn, slot.Name); wal.IsLost(err) {
-		return nil, found, err
+		return nil, server, err
 	}
-	timelines, err := replication.ReadTimelines(ctx, pg.TargetOf(conn), server)
-	return slot, checkpoint.ServerState{Slot: slot.Name, SystemID: server.SystemID, Timelines: timelines, WALEnd: slot.SnapshotLSN}, err
+	return slot, server, nil
 }
 
 func (w *Window) warn(text string) {
@@ -206,7 +208,7 @@ func (p *positions) window(from event.LSN, found checkpoint.ServerState) (*Windo
 			w.Interrupted = append(w.Interrupted, s)
 		}
 	}
-	w.hasMoved = slices.ContainsFunc(p.checkpoints(), func(c checkpoint.Checkpoint) bool { return c.Pos < from })
+	w.earliest = slices.MinFunc(p.checkpoints(), func(a, b checkpoint.Checkpoint) int { return cmp.Compare(a.Pos, b.Pos) }).Pos
 	end := w.To
 	for _, e := range slices.Backward(checkpoint.Index(p.values, p.key)) {
 		if !e.On(found.SystemID, found.Timelines) || e.Pos > end { // an entry beyond a later one is in WAL that a restore has discarded

@@ -2,12 +2,15 @@ package restart
 
 import (
 	"fmt"
+	"net/http"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
+	"github.com/walferry/walferry/internal/testkit/receiver"
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
@@ -170,6 +173,70 @@ func TestOnlyAReplayOfAllItsEventsTakesOverAPause(t *testing.T) {
 	c.expectNothingLeft()
 }
 
+// A resumed replay sends only its rest, so it must not end the pause of one that has set keys back since.
+func TestAnOlderReplayDoesNotCompleteALaterOne(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, layout{sources: wal(1)})
+	c.started(append(versions("a", 12), versions("b", 200)...)...)
+
+	older := c.Start(strings.Fields(restart + " --rate 10")...)
+	c.awaitReplayed(0, 40)
+	c.Do(0, "resume")
+	older.Exit(1)
+	c.kill(c.slowly(restart))
+
+	c.shell(c.advice(older.Output())[0]+" --rate 0").Exit(0, "stays paused")
+	c.shell(c.advice(c.Do(0, "status"))[0]+" --rate 0").Exit(0, "resumed")
+	c.expectLast("a12 b200")
+	c.expectNothingLeft()
+
+	// After a takeover, only one of the two is offered.
+	c.kill(c.slowly(restart))
+	c.kill(c.slowly(restart))
+	if replays := c.status()[0].Replays; len(replays) != 1 {
+		t.Errorf("got the replays %v, want one", replays)
+	}
+}
+
+func TestARefusedEventThatWaitsIsLeftToTheBridge(t *testing.T) {
+	t.Parallel()
+	withLetters := site.WAL
+	withLetters.Keys.Table = "on_poison: dead_letter"
+	c := newCluster(t, layout{sources: []site.Source{withLetters}, broker: brokers.Webhook})
+	c.broker.(*brokers.Endpoint).SetJudge(func(_ http.ResponseWriter, _ *http.Request, events []receiver.Event) int {
+		if slices.ContainsFunc(events, func(e receiver.Event) bool { return string(e.Key) == "x" }) {
+			return http.StatusUnprocessableEntity
+		}
+		return http.StatusOK
+	})
+	c.started(versions("ab", 30)...)
+
+	c.kill(c.slowly(restart))
+	c.write("x1", "a99")
+	c.shell(c.advice(c.Do(0, "status"))[0]+" --rate 0").Exit(0, "resumed", "left to walferry")
+	c.settle()
+	c.expectLast("a99 b30")
+	c.Do(0, "dlq list", c.entries[0].IDOf("x1"))
+	c.expectNothingLeft()
+}
+
+func TestAPauseNeedsTheOrderOfTheRows(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, layout{sources: wal(1)})
+	c.Exec("ALTER TABLE outbox DROP COLUMN walferry_order, ADD COLUMN note text")
+	c.started("a1", "a2")
+	c.Do(0, "replay --key a --in-place --pause", "concurrent transactions")
+
+	c.Exec(`UPDATE outbox SET note = 'erased' WHERE payload::text = '"a1"'`)
+	c.AwaitQuery("1", "SELECT pg_stat_get_tuples_updated('outbox'::regclass)")
+	c.refuse("replay --key a --in-place --pause", "order_column")
+	c.expectReplayed("a0 a1 a2")
+	c.expectNothingLeft()
+
+	c.Do(0, restart+" --key a")
+	c.expectLast("a2")
+}
+
 func TestThePauseOutlastsItsWAL(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, layout{sources: wal(1)})
@@ -179,7 +246,7 @@ func TestThePauseOutlastsItsWAL(t *testing.T) {
 
 	refused := c.shell(c.advice(c.Do(0, "status"))[0] + " --rate 0")
 	refused.Exit(1, "outside of what can be replayed", "leaves old values last")
-	c.shell(c.advice(refused.Output())[0]).Exit(0, "took over the pause", "resumed")
+	c.shell(c.advice(refused.Output())[0]).Exit(0, "took over the pause", "if its newest event has no row", "resumed")
 	c.expectLast("a30 b30")
 	c.expectNothingLeft()
 }
@@ -241,7 +308,7 @@ func TestThePartOfATransactionBeforeAHaltIsReplayed(t *testing.T) {
 	leader := c.started("a1", "b1")
 	c.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
 		VALUES ('order', 'a', 'placed', '"a2"'), ('order', 'x', 'placed', to_jsonb(repeat('x', 20000))), ('order', 'b', 'placed', '"b2"')`)
-	leader.Exit(65)
+	leader.AwaitState("failed")
 
 	c.Do(0, restart, "replayed 3 events of 3 transactions")
 	c.expectReplayed("a1 a2 b1")

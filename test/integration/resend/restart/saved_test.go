@@ -42,7 +42,7 @@ func TestASavedPositionTellsTheTruth(t *testing.T) {
 	c.Do(0, "checkpoint save after")
 
 	list := c.Do(0, "checkpoint list")
-	if !regexp.MustCompile(`^a\n.* start +table only\n(.* (risky|tight) +table only\n){2}.* after +WAL, 64 MiB left\n +20`).MatchString(list) {
+	if !regexp.MustCompile(`^a\n(.* (risky|start|tight) +table only\n){3}.* after +WAL, 64 MiB left\n +20`).MatchString(list) {
 		t.Errorf("got %s, want the names first, and the oldest first", list)
 	}
 	c.Do(0, "checkpoint list --json", `"replay_from":"table"`, `"replay_from":"wal"`, `"index":[`)
@@ -59,10 +59,15 @@ func TestASavedPositionTellsTheTruth(t *testing.T) {
 	c.shell(c.advice(saving.Output())[0]).Exit(0)
 }
 
-func TestSavingAndListingNeedNoPostgres(t *testing.T) {
+func TestSavingAndListingNeedNoRightAndNoPostgres(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, layout{sources: wal(1)})
 	c.started().Stop()
+
+	c.Exec("CREATE ROLE plain LOGIN")
+	c.Configure(strings.Replace(c.file(), c.DSN, c.DSNOf("plain"), 1))
+	c.Do(0, "checkpoint save plain", "you can replay from here")
+	c.Do(0, "checkpoint list", "plain  WAL")
 
 	c.Check(c.pg.Kill())
 	c.Do(0, "checkpoint save blind", "saved", "it is not known for how long")
