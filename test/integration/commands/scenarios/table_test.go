@@ -54,12 +54,12 @@ var table = []scenario{
 
 	{"checkpoints", []string{"checkpoint show", "checkpoint save a", "checkpoint list", "checkpoint forget a"}, []need{wal}, checkpoints},
 	{"replay", []string{
-		"replay --from start", "replay --from-time 1m", "replay --resume x", "replay --from-table --from start", "replay --from-table --from-lsn 0/1", "replay window",
+		"replay --from start", "replay --since 1m --until start", "replay --from-table --from start", "replay --from-table --from-lsn 0/1", "replay window",
 	}, []need{wal}, replay},
 	{"replay of rows", []string{"replay"}, nil, replayOfRows},
 	{"replay behind a halt", []string{"replay"}, nil, replayBehindAHalt},
 	{"one key", []string{"replay", "find"}, nil, oneKey},
-	{"selective replay", []string{"replay --key a --since 1m"}, []need{wal}, selectiveReplay},
+	{"selective replay", []string{"replay --key a --from start"}, []need{wal}, selectiveReplay},
 	{"replay before a recovery", []string{"recover"}, []need{wal}, replayBeforeARecovery},
 	{"own role", []string{"init", "find", "replay", "prune"}, nil, ownRole},
 	{"new header", []string{"reconcile"}, []need{reading}, newHeader},

@@ -219,7 +219,7 @@ func TestAReplayOfWhatPostgresCannotSend(t *testing.T) {
 	}
 	w.DrainAll()
 	_, err = w.Commands().Replaying(func(o *replay.Options) { o.Request.FromLSN = start })
-	next := regexp.MustCompile(`--from-lsn ([0-9A-F/]+)`).FindStringSubmatch(fmt.Sprint(err))
+	next := regexp.MustCompile(`--from ([0-9A-F/]+)`).FindStringSubmatch(fmt.Sprint(err))
 	if got := world.IdsOf(w.Kafka().Replayed()); next == nil || !slices.Equal(got, []string{"1"}) {
 		t.Fatalf("replayed %v, and it says %v", got, err)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-var printedReplay = regexp.MustCompile("if your services delete rows[a-z ]*: `walferry (replay --from-lsn \\S+ --to-lsn [^`]+)`")
+var printedReplay = regexp.MustCompile("if your services delete rows[a-z ]*: `walferry (replay --from \\S+ --until [^`]+)`")
 
 func (s *shop) openGap() string {
 	return regexp.MustCompile(`gap-\d+-\d+`).FindString(s.Do(0, "checkpoint list"))

@@ -176,7 +176,7 @@ func TestRecoveryReplacesARetentionSlotWithoutWAL(t *testing.T) {
 		r.removeSegment(0)
 		r.Postgres().DropOwnSlot()
 		r.Order("k", "3")
-		if said := r.do(0, "repair --yes", "created slot "+r.slot); strings.Contains(said, "walferry replay --from-lsn") {
+		if said := r.do(0, "repair --yes", "created slot "+r.slot); strings.Contains(said, "walferry replay --from ") {
 			t.Errorf("it advises a replay of WAL that is removed:\n%s", said)
 		}
 		defer r.lead().Drain()

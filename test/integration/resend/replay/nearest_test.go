@@ -22,16 +22,17 @@ func shell(d *site.Deployment, line string) *site.Process {
 
 var advisedReplay = regexp.MustCompile("`(walferry replay [^`]*)`")
 
-// followRefusal runs a replay that is refused, and then the one that it prints, which must publish the events in want.
+// followRefusal runs a replay that is refused, and then the last one that it prints, which must publish the events in want.
 func followRefusal(d *site.Deployment, flags, want string, parts ...string) (refusal string) {
 	d.T.Helper()
 	before := len(d.Broker.Messages())
 	refused := shell(d, "walferry replay "+flags)
 	refused.Exit(1, parts...)
-	advice := advisedReplay.FindStringSubmatch(refused.Output())
-	if advice == nil {
+	all := advisedReplay.FindAllStringSubmatch(refused.Output(), -1)
+	if all == nil {
 		d.T.Fatalf("%s: got no command in %s", flags, refused.Output())
 	}
+	advice := all[len(all)-1]
 	shell(d, advice[1]).Exit(0)
 	var got []string
 	for _, m := range d.Broker.Messages()[before:] {
@@ -47,7 +48,7 @@ func TestARefusalPrintsTheNearestRange(t *testing.T) {
 	t.Parallel()
 	d := toFile(t, site.WAL, "off")
 	d.SetUp(site.Keys{Database: "retain: {max_bytes: 1GiB, max_age: 24h}"})
-	d.Do(0, "checkpoint save start", "replay from here for 24h or 1GiB of WAL, whichever ends first")
+	d.Do(0, "checkpoint save start", "replay from here for 24h or the next")
 	d.Write("a1", "b1")
 	d.Exec(site.InsertOutbox, "it's $HOME", `"c1"`)
 	drain(d)
@@ -61,15 +62,16 @@ func TestARefusalPrintsTheNearestRange(t *testing.T) {
 	followRefusal(d, "--since 45m --in-place --id "+d.IDOf("a1")+" --id "+d.IDOf("b1")+" --dry-run=false", "a1 b1")
 	followRefusal(d, "--since 45m --in-place --dry-run", "")
 	followRefusal(d, "--from start --to-lsn F/0 --in-place", "a1 b1 c1", "not published them yet")
-	followRefusal(d, "--since 3h --until 2h --in-place", "", "replay --from-table", "Deleted rows")
+	followRefusal(d, "--since 3h --until 2h --in-place", "", "replay --from-table", "deleted rows")
 
 	d.Exec("SELECT pg_replication_slot_advance(slot_name || '_retain', confirmed_flush_lsn) FROM pg_replication_slots WHERE slot_name = $1", d.Name)
 	d.Write("a2")
 	drain(d)
 	followRefusal(d, "--from start --in-place", "a2", "are missing", keepMore)
-	d.Do(1, "replay --from start --to-lsn 0/1", "replace --to-lsn by --until, and add --from-table")
+	d.Do(1, "replay --from start --to-lsn 0/1", "choose a later --until")
 	d.Do(0, "replay --from start --from-table --until "+now(), "replayed 4 rows")
-	followRefusal(d, "--from-lsn 0/1 --to-lsn F/0 --in-place", "a2", "are missing", "not published them yet")
+	said := followRefusal(d, "--from-lsn 0/1 --to-lsn F/0 --in-place", "a2", "are missing", "not published them yet")
+	shell(d, advisedReplay.FindStringSubmatch(said)[1]).Exit(0, "replayed 4 rows") // no checkpoint is before that LSN
 }
 
 func TestEachReplayOfTheGuideOnANewDeployment(t *testing.T) {

@@ -156,7 +156,7 @@ func TestAStartThatNothingBoundsIsRefusedInPlace(t *testing.T) {
 			t.Errorf("%s has published %v", flags, got)
 		}
 		advice := regexp.MustCompile("`walferry replay (.*?)`").FindStringSubmatch(refused.Stderr())[1]
-		if strings.Contains(advice, "KEY") != strings.Contains(refused.Stderr(), "replace KEY") {
+		if strings.Contains(advice, "KEY") != strings.Contains(refused.Stderr(), "in place of KEY") {
 			t.Errorf("want KEY and its explanation, or neither: %s", refused.Stderr())
 		}
 		expectReplay(d, strings.Replace(advice, "KEY", "b", 1), want)

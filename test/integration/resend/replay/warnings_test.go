@@ -47,7 +47,8 @@ func TestAReplayWarnsOfRepairedRows(t *testing.T) {
 			d.Do(0, "repair --yes")
 			drain(d)
 			got := expectReplay(d, "--from start --in-place", "a2", warning)
-			if window := jsonOf(d, "replay window"); !slices.Equal(window.Warnings, got.Warnings) {
+			sameReason := func(a, b string) bool { return strings.Split(a, "(hint:")[0] == strings.Split(b, "(hint:")[0] }
+			if window := jsonOf(d, "replay window"); !slices.EqualFunc(window.Warnings, got.Warnings, sameReason) {
 				t.Errorf("the window has the warnings %q, want %q", window.Warnings, got.Warnings)
 			}
 			d.Do(0, "checkpoint save repaired")
@@ -94,7 +95,7 @@ func TestAReplayWarnsIfTheBridgeWasBehind(t *testing.T) {
 	d.CaughtUp()
 	bridge.Stop()
 	got := expectReplay(d, "--since "+paused, "a5", "behind at the start")
-	advised := jsonOf(d, "replay "+regexp.MustCompile(`--since \S+`).FindString(strings.Join(got.Warnings, " ")))
+	advised := jsonOf(d, "replay "+regexp.MustCompile(`--from \S+`).FindString(strings.Join(got.Warnings, " ")))
 	if !strings.HasSuffix(strings.Join(advised.texts, " "), "a3 a4 a5") {
 		t.Errorf("the advised replay has %s, want the events of the pause too", advised.texts)
 	}
@@ -110,7 +111,7 @@ func TestAReplayCanStartAtTheTimeOfTheWindow(t *testing.T) {
 	expectReplay(d, "--since "+regexp.MustCompile(`\S+Z`).FindString(d.Do(0, "replay window")), "a1")
 
 	writeAs(d, "old", "id", "uuidv7('-6 days')")
-	d.Do(1, "replay --since 24h", "add --from-table to the same")
+	d.Do(1, "replay --since 24h", "`walferry replay --from-table --since 24h`")
 	expectReplay(d, "--since 24h --from-table", "a1", "the start is by the age")
 }
 
@@ -174,7 +175,7 @@ func TestASecondSelectionIsRefused(t *testing.T) {
 		d.Do(64, line, "takes one value")
 	}
 	d.Do(64, "replay --from-table --in-place --since=", "--since needs a time")
-	d.Do(64, "replay --from a --since 1h", "give at most one of")
+	d.Do(64, "replay --from a --since 1h", "give only one of")
 	expectReplay(d, "--key a --key a", "a1")
 	expectReplay(d, "--id "+d.IDOf("a1")+" --id "+d.IDOf("b1"), "a1 b1")
 }
