@@ -275,16 +275,25 @@ func (c *Choice) track(conn *pgconn.PgConn) {
 	if encrypted, ok := socket.(*tls.Conn); ok {
 		socket = encrypted.NetConn() // closing the other would wait for a write
 	}
+	c.ForgetClosed()
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for earlier := range c.open {
+	c.open[conn] = socket
+}
+
+// ForgetClosed releases the connections that have ended, with their buffers. Each new connection of
+// the entry does that too.
+func (c *Choice) ForgetClosed() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for conn := range c.open {
 		select {
-		case <-earlier.CleanupDone():
-			delete(c.open, earlier)
+		case <-conn.CleanupDone():
+			delete(c.open, conn)
 		default:
 		}
 	}
-	c.open[conn] = socket
 }
 
 // Ask begins to ask all hosts. The answers are in the order of the DSN, except that the host first leads, if the DSN has it.
