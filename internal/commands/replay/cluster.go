@@ -39,6 +39,13 @@ type Entry struct {
 
 func (e *Entry) name() string { return e.DB.Database.Name }
 
+// release frees what the entry has used. Otherwise each of many entries would keep a connection, and
+// the megabyte that its stream reads into.
+func (e *Entry) release() {
+	e.DB.PG.CloseIdle()
+	e.DB.PG.Choice().ForgetClosed()
+}
+
 func namesOf(entries []Entry) (names []string) {
 	for i := range entries {
 		names = append(names, entries[i].name())
@@ -117,7 +124,7 @@ func checkAll(ctx context.Context, entries []Entry) error {
 		if err == nil {
 			e.checked, err = e.check(ctx)
 		}
-		e.DB.PG.CloseIdle()
+		e.release()
 
 		switch {
 		case err == nil:
@@ -169,7 +176,7 @@ type place struct {
 }
 
 func (e *Entry) place(ctx context.Context) (p place, err error) {
-	defer e.DB.PG.CloseIdle()
+	defer e.release()
 	err = e.DB.PG.With(ctx, func(conn *pgx.Conn) error {
 		var started time.Time
 		err := conn.QueryRow(ctx, "/* walferry:place */ select pg_catalog.pg_postmaster_start_time(), pg_catalog.current_database()::text").
@@ -266,7 +273,7 @@ func (c *Cluster) takeTurns(ctx context.Context, entries []Entry) error {
 			err = bridge.Explain(e.name(), putState(context.WithoutCancel(ctx), e.DB, e.whole.id, nil))
 		}
 		err = c.End(&e.Options, report, err)
-		e.DB.PG.CloseIdle()
+		e.release()
 
 		if err != nil {
 			return errors.Join(err, abandon(ctx, entries[i:]))

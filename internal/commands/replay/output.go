@@ -123,6 +123,9 @@ func (r *run) omitLetters(ctx context.Context, o *publish.Options) {
 
 // protectConsumers makes the replay leave out dead letters and parked events, and in their own topics also values that are out of date.
 func (r *run) protectConsumers(ctx context.Context, o *publish.Options) (err error) {
+	if r.checking { // the dead letters may be many, and the turn reads them anew
+		return nil
+	}
 	if r.evidence, err = delivery.Open(ctx, o.DB, nil); err != nil {
 		if class, _, _ := wiring.ClassifySink(err); class != sink.Fatal || r.Target.InPlace {
 			return err

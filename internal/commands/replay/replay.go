@@ -144,7 +144,8 @@ func start(ctx context.Context, o Options, replay func(context.Context, *run) er
 	if r.pausing != nil {
 		left = r.pausing.close(ctx)
 	}
-	return &r.report, r.explain(err, left)
+	report := r.report // a pointer into r would keep its buffers for as long as a Cluster has the report
+	return &report, r.explain(err, left)
 }
 
 func (r *run) run(ctx context.Context, conn *pgx.Conn) (err error) {

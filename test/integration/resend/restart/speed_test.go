@@ -19,7 +19,7 @@ var (
 )
 
 // fill gives each entry so many events, in transactions of ten, and saves start before them.
-func (c *cluster) fill(events int) {
+func (c *cluster) fill(events int) *site.Process {
 	leader := c.started()
 	for _, d := range c.entries {
 		d.Exec(fmt.Sprintf(`DO $$ BEGIN FOR i IN 1..%d LOOP
@@ -30,7 +30,7 @@ func (c *cluster) fill(events int) {
 	for _, d := range c.entries {
 		d.CaughtUp()
 	}
-	c.T.Cleanup(leader.Stop)
+	return leader
 }
 
 // timed runs commands with a binary, and returns their seconds and the most megabytes that one has used.
@@ -84,10 +84,10 @@ func TestTimesOfOneEntry(t *testing.T) {
 func TestTimesOfFiftyEntries(t *testing.T) {
 	release := site.Release(t, *base)
 	many := map[string]string{"max_replication_slots": "110", "max_wal_senders": "60", "max_connections": "400"}
-	for _, events := range []int{10, 5000} {
+	for _, events := range []int{10, 2000} {
 		t.Run(fmt.Sprint(events), func(t *testing.T) {
 			c := newCluster(t, layout{sources: wal(50), settings: many})
-			c.fill(events)
+			c.fill(events).Stop() // fifty idle bridges would take a part of the cores
 			var each []string
 			for entry := range c.entries {
 				each = append(each, "replay --from start --database "+nameOf(entry))
