@@ -67,7 +67,7 @@ type document struct {
 	shared   []string        // those of sharedKeys that errors call sink.KEY
 	scope    scope
 	only     []string // chooses the entries that will be used
-	unused   bool   // what is being checked belongs only to other entries
+	unused   bool     // what is being checked belongs only to other entries
 	unknown  []unknownKey
 	errs     Errors
 	warnings []string
