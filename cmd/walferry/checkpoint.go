@@ -89,7 +89,7 @@ func reachOf(s replay.Saved) string {
 	case *s.Room == 0:
 		return "WAL, about to expire"
 	}
-	return "WAL, " + humanize.IBytes(uint64(*s.Room)) + " left"
+	return "WAL, " + roomText(*s.Room) + " left"
 }
 
 // namedCheckpoint is the result of `walferry checkpoint show` and `save`.
@@ -177,11 +177,19 @@ func prospectOf(ctx context.Context, db database.DB, s replay.Saved) string {
 			"That WAL goes as soon as walferry catches up, unless you raise retain.max_bytes first. Afterwards, " + fromTable
 	}
 
-	size := humanize.IBytes(uint64(*s.Room)) + " of WAL"
+	size := roomText(*s.Room) + " of WAL"
 	if limits.MaxAge == 0 {
 		return "you can replay from here for the next " + size
 	}
 	return "you can replay from here for " + shortDuration(limits.MaxAge) + " or the next " + size + ", whichever ends first"
+}
+
+// roomText rounds to whole mebibytes, so that a nearly unused limit of 1 GiB does not read 1024 MiB.
+func roomText(bytes int64) string {
+	if bytes > humanize.MiByte {
+		bytes = (bytes + humanize.MiByte/2) / humanize.MiByte * humanize.MiByte
+	}
+	return humanize.IBytes(uint64(bytes))
 }
 
 // shortDuration leaves out the minutes and seconds that are zero.
