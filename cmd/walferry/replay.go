@@ -143,7 +143,7 @@ func (f *replayFlags) check(cmd *command) error {
 		{target.InPlace && f.to == "stdout", "--in-place and --to stdout exclude each other"},
 		{!target.InPlace && target.Prefix == "" && f.to == "broker", "--topic-prefix must not be empty: to publish to the original topics, use --in-place"},
 		{f.Pause && !target.InPlace, "--pause needs --in-place: no other replay is among live events"},
-		{f.Pause && f.until != "", "--pause takes no " + given(cmd, "until") + ": the replay must go on to the newest event of each key"},
+		{f.Pause && f.until != "", "--pause takes no " + given(cmd, "until") + ": the replay must reach the newest event of each key"},
 		{f.Pause && count("id") > 0, "--pause takes no --id, which leaves out the later events of its key: use --key"},
 		{slices.Contains(selection.IDs, "") || slices.ContainsFunc(selection.IDs, input.HasPassword), "--id needs the id of an event"},
 		{count("topic") > 0 && len(selection.Topics) == 0, "--topic needs the name of a topic"},
