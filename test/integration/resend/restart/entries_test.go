@@ -61,7 +61,8 @@ func TestPrintedEventsNameTheirEntryIfThereAreSeveral(t *testing.T) {
 		for line := range strings.Lines(c.Do(0, "replay --to stdout "+start+flags)) {
 			var event struct{ Database, Topic string }
 			c.Check(json.Unmarshal([]byte(line), &event))
-			if got += event.Database; !strings.HasSuffix(event.Topic, event.Database) {
+			got += event.Database
+			if !strings.HasSuffix(event.Topic, event.Database) {
 				t.Errorf("%s: got the entry %q for topic %s", flags, event.Database, event.Topic)
 			}
 		}
@@ -235,7 +236,8 @@ func TestOneIDResumesEntriesThatHaveNotBegun(t *testing.T) {
 				t.Errorf("got the ID %s, want that of %s", m.Headers["walferry-replay-id"], resume)
 			}
 		}
-		if delete(got, "z0"); len(got) != 30 { // the start is approximate in a table
+		delete(got, "z0") // the start is approximate in a table
+		if len(got) != 30 {
 			t.Errorf("entry %s: got %d events, want 30", nameOf(entry), len(got))
 		}
 	}
