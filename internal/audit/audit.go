@@ -83,6 +83,11 @@ type storedCorrections struct {
 	Tables  []byte `json:"tables"`
 }
 
+func encodeCorrections(tables map[Key]*Totals) []byte {
+	value, _ := json.Marshal(storedCorrections{Version: version, Tables: encodeTables(tables)}) // marshaling bytes and numbers cannot fail
+	return value
+}
+
 // InUse reports whether the stored values of a database have anything of an audit.
 func InUse(values state.Values, key string) bool {
 	return state.TotalsKey.In(values, key) != nil || state.CorrectionsKey.In(values, key) != nil
@@ -203,9 +208,7 @@ func (a *Audit) Save(ctx context.Context) error {
 	if a.damaged != nil {
 		put(state.AsideKey(a.damaged), a.damaged)
 	}
-	stored := storedCorrections{Version: version, Tables: encodeTables(a.allCorrections())}
-	corrections, _ := json.Marshal(stored) // marshaling bytes and numbers cannot fail
-	put(state.CorrectionsKey, corrections)
+	put(state.CorrectionsKey, encodeCorrections(a.allCorrections()))
 	put(state.AuditKey, a.Report().encode())
 	a.noteCompared()
 	put(state.PassKey, a.pass.encode()) // last, so that a slice is repeated unless its alarms are stored

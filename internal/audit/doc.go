@@ -29,7 +29,8 @@
 //
 // Start with check.go, which has the numbers of one period. audit.go reads them, judge.go says what a difference
 // means, and state.go what follows for the rows. For a repair, search.go finds the unsent rows, and findings.go ends
-// the alarm. Each source counts its rows in its totals.go, and package daemon schedules the audits in audits.go.
+// the alarm. move.go compares a new server with the totals of the former one.
+// Each source counts its rows in its totals.go, and package daemon schedules the audits in audits.go.
 // Audit chooses what each of them compares, and pass.go remembers how far they have come. test/integration/resend/audit and
 // test/integration/scale/volume test them on real servers.
 package audit

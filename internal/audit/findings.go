@@ -23,6 +23,8 @@ type tableFindings struct {
 	published periods
 	// planned counts the rows that the command is about to send.
 	planned periods
+	// leftOut has the ages of the rows that are in the table, but in no totals.
+	leftOut Span
 }
 
 // NewFindings returns empty findings for the tables that a command reads.
@@ -54,6 +56,22 @@ func (f *Findings) See(row *table.Row) Minute {
 	r := f.tables[row.Event.Source].Row(&row.Event)
 	f.add(&f.found[row.Event.Source].seen, r.period())
 	return r.Minute
+}
+
+// Unsee takes a row out of those that were seen, because the bridge will count it.
+func (f *Findings) Unsee(row *table.Row) {
+	if f != nil && !row.Unsent {
+		r := f.tables[row.Event.Source].Row(&row.Event)
+		f.add(&f.found[row.Event.Source].seen, period{Span: r.Span(), sum: sum{}.minus(r.period().sum)})
+	}
+}
+
+// LeaveOut takes the place of See for a row that must not be counted, and is not unsent either.
+func (f *Findings) LeaveOut(row *table.Row) {
+	if f != nil && !row.Unsent {
+		found := &f.found[row.Event.Source]
+		found.leftOut = found.leftOut.With(f.tables[row.Event.Source].Around(&row.Event))
+	}
 }
 
 // Doubt notes that a row of a table and a minute is not accounted for.

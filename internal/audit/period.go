@@ -204,6 +204,34 @@ func mergeCost(s Span, now Minute) float64 {
 	return length / float64(max(now-s.To+1, s.From-now))
 }
 
+// alarms returns the periods that have an alarm, without their sums and other notes.
+func (ps periods) alarms() (alarms periods) {
+	for _, p := range ps {
+		if p.unsent > 0 {
+			alarms = append(alarms, period{Span: p.Span, notes: notes{unsent: p.unsent}})
+		}
+	}
+	return alarms
+}
+
+// withGaps returns the periods together with an empty one for each gap, so that each row has its period. The first
+// is that of the rows without a time.
+func (ps periods) withGaps() periods {
+	all := periods{{Span: undated.span()}}
+	fillUpTo := func(end Minute) {
+		if from := all[len(all)-1].To; from < end {
+			all = append(all, period{Span: Span{From: from, To: end}})
+		}
+	}
+
+	for _, p := range ps {
+		fillUpTo(p.From)
+		all.add(p)
+	}
+	fillUpTo(Always().To)
+	return all
+}
+
 // commonPeriods returns empty periods that are just wide enough for each period of the lists to lie within one of them.
 // Lists merge their periods independently, so they can be compared only in these.
 func commonPeriods(lists ...periods) (all periods) {

@@ -251,6 +251,9 @@ func (r *Report) Details() (lines []string) {
 	return lines
 }
 
+// String names the rows by their number, table and times.
+func (p Rows) String() string { return rowsText(p.Count, "") + " of " + p.Table + " " + p.times() }
+
 // Alarm describes an element of Report.Unsent.
 func (p Rows) Alarm() string {
 	if p.Gone {

@@ -57,14 +57,8 @@ func (r *Result) needsWholeScan(totals *Totals) bool {
 // restart begins the corrections of new totals, and keeps only the alarms. lost is true if these totals may have had
 // corrections that can no longer be read. The next difference is then no alarm.
 func (r *Result) restart(totals *Totals, lost bool) {
-	var alarms periods
-	for _, p := range r.checks {
-		if p.unsent > 0 {
-			alarms.add(period{Span: p.Span, notes: notes{unsent: p.unsent}})
-		}
-	}
 	r.corrections = &Totals{id: totals.id, method: r.corrections.method, basis: totals.basis}
-	r.checks = unscannedChecks(alarms)
+	r.checks = unscannedChecks(r.checks.corrections().alarms())
 	if lost {
 		r.corrections.basis = Basis{}
 	}

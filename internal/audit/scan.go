@@ -157,9 +157,18 @@ func (s *scanner) selected(delivered string) string {
 	return strings.Join(list, ", ")
 }
 
-// sum runs statements, of which one returns the columns of selected. It adds those rows to sums, and returns their
-// number.
+// sum adds the rows that each visits to sums, and returns their number.
 func (s *scanner) sum(ctx context.Context, sql string, sums *periods, onRow func()) (n int64, err error) {
+	err = s.each(ctx, sql, func(row period) {
+		n++
+		onRow()
+		sums.addWithin(row, s.limit)
+	})
+	return n, err
+}
+
+// each runs statements, of which one returns the columns of selected. It visits what each of those rows adds to the totals.
+func (s *scanner) each(ctx context.Context, sql string, visit func(row period)) error {
 	var ev decode.Event
 	layout := decode.NewLayout(s.Table.Table, &ev)
 	read := s.readColumns()
@@ -170,8 +179,6 @@ func (s *scanner) sum(ctx context.Context, sql string, sums *periods, onRow func
 		fields := rows.FieldDescriptions()
 		wanted := len(fields) > 0 && fields[0].Name == deliveredField
 		for wanted && rows.NextRow() {
-			n++
-			onRow()
 			values := rows.Values()
 			s.load(layout, read, values[1:])
 			p := s.Row(&ev).period()
@@ -179,11 +186,11 @@ func (s *scanner) sum(ctx context.Context, sql string, sums *periods, onRow func
 				p.sum = sum{}
 				p.flags = undelivered
 			}
-			sums.addWithin(p, s.limit)
+			visit(p)
 		}
 		_, _ = rows.Close() // results.Close returns the error
 	}
-	return n, results.Close()
+	return results.Close()
 }
 
 func (s *scanner) load(layout *decode.Layout, read []int, values [][]byte) {

@@ -19,8 +19,7 @@ type search struct {
 	matching int
 }
 
-func (s *search) offer(r Row, doubted bool) {
-	one := r.period().sum
+func (s *search) offer(one sum, doubted bool) {
 	s.all = s.all.plus(one)
 	if doubted {
 		s.doubted = s.doubted.plus(one)

@@ -15,7 +15,7 @@ func (m *model) searchIn(p *periodCheck, doubts func(Row) bool) map[Row]PeriodSt
 	for _, r := range m.rows {
 		if p.contains(r.Span()) {
 			doubted[r] = doubts(r)
-			s.offer(r, doubted[r])
+			s.offer(r.period().sum, doubted[r])
 		}
 	}
 	states := map[Row]PeriodState{}

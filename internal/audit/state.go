@@ -134,7 +134,7 @@ func (states *PeriodStates) CanSearch() bool {
 // Offer adds a row to the search of its period. doubted says that the streak does not prove its delivery.
 func (states *PeriodStates) Offer(row *table.Row, doubted bool) {
 	if s := states.period(row).search; s != nil && Compared(row) {
-		s.offer(states.tables[row.Event.Source].Row(&row.Event), doubted)
+		s.offer(states.tables[row.Event.Source].Row(&row.Event).period().sum, doubted)
 	}
 }
 

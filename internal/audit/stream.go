@@ -142,6 +142,7 @@ func (s *Stream) Recovered(f *Findings, all bool) {
 		rows := found.published
 		if all {
 			rows = found.seen
+			t.NoteUncounted(found.leftOut)
 		} else if n := len(found.seen); n > 0 {
 			t.NoteUncounted(found.seen[0].With(found.seen[n-1].Span))
 		}
