@@ -28,6 +28,7 @@
 //	topics.go, loss*.go     deleted topics, and the rows that went there
 //	letters.go, parked.go   dead letters
 //	leftout.go              rows that the user has excluded from publishing
+//	moved.go                the doubts that outlast a move to another cluster
 //	settle.go               what a repair or a person has accounted for
 //
 // # Words

@@ -7,6 +7,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/walferry/walferry/decode"
+	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/checkpoint"
 	"github.com/walferry/walferry/internal/database"
@@ -26,6 +27,9 @@ type Evidence struct {
 	LeftOutRows *LeftOutRows
 	// Former finds the rows of topics that were ignored and no longer are. It is nil if there are no such topics.
 	Former *ignored.Former
+
+	// Moved, if not nil, takes the place of the streak, which does not hold on a new server.
+	Moved *audit.Move
 
 	// ignoring finds the rows whose topics the present configuration ignores.
 	ignoring *database.Ignoring
@@ -111,6 +115,19 @@ func OpenVisiting(ctx context.Context, db database.DB, streak *Streak, visit fun
 // checkStreak finds out for which tables the streak still holds. It holds for no table if dead letters have expired, or
 // if the rows of a lost topic cannot be told from others, because the rows of those events would look delivered.
 func (e *Evidence) checkStreak(ctx context.Context, db database.DB) error {
+	if err := e.findLosses(ctx, db); err != nil {
+		return err
+	}
+
+	marksSuffice := e.streak.ByRows() && e.loss == nil
+	if e.lossDetected || marksSuffice {
+		return nil
+	}
+	return db.PG.With(ctx, func(conn *pgx.Conn) error { return e.inspect(ctx, conn) })
+}
+
+// findLosses looks for dead letters and topics that have disappeared since the last Settlement.
+func (e *Evidence) findLosses(ctx context.Context, db database.DB) error {
 	expired, err := state.Expired(ctx, db.Letters)
 	if err != nil {
 		return err
@@ -127,11 +144,7 @@ func (e *Evidence) checkStreak(ctx context.Context, db database.DB) error {
 		e.loss, e.whyAllLost = explainLoss(db, e.streak, e.lost)
 		e.lossDetected = e.loss == nil
 	}
-	marksSuffice := e.streak.ByRows() && e.loss == nil
-	if e.lossDetected || marksSuffice {
-		return nil
-	}
-	return db.PG.With(ctx, func(conn *pgx.Conn) error { return e.inspect(ctx, conn) })
+	return nil
 }
 
 // inspect reads what the catalog says against the rows now.
@@ -159,6 +172,10 @@ func (e *Evidence) Close() { e.letters.Close() }
 func (e *Evidence) Row(row *table.Row) (State, error) {
 	name := row.Table()
 	streamed := e.ByStreak(row)
+	counted := e.Moved.Counted(row) // the doubts of its table were considered before
+	if counted {
+		streamed = Delivered
+	}
 	if e.isLeftOut(row) {
 		streamed = LeftOut
 	}
@@ -170,7 +187,7 @@ func (e *Evidence) Row(row *table.Row) (State, error) {
 	if err == nil && !s.Withheld() && e.ignoring.Row(row) {
 		return Ignored, nil
 	}
-	if s == Delivered && e.mayBeInLostTopic(row) { // a retry has published its dead letter
+	if s == Delivered && !counted && e.mayBeInLostTopic(row) { // a retry has published its dead letter
 		return Unknown, err
 	}
 	return s, err

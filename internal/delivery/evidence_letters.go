@@ -52,13 +52,24 @@ func (e *Evidence) indexLetter(opener *Opener, l *state.Letter) error {
 		keys = append(keys, byID(anyTable, id))
 		e.hasOrphanLetters = true
 	}
-	value := binary.BigEndian.AppendUint32([]byte{byte(StateOf(l))}, l.XID)
+	xid := l.XID
+	if e.isOfFormerServer(l) { // its ID may belong to any transaction here
+		xid = 0
+	}
+
+	value := binary.BigEndian.AppendUint32([]byte{byte(StateOf(l))}, xid)
 	for _, key := range keys {
 		if err := e.letters.Add(key[:], value); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// isOfFormerServer reports whether a letter was made before the slot's database was moved to another cluster.
+func (e *Evidence) isOfFormerServer(l *state.Letter) bool {
+	bothKnown := l.Position.SystemID != "" && e.streak.SystemID != ""
+	return bothKnown && !e.streak.ByRows() && l.Position.SystemID != e.streak.SystemID
 }
 
 // anyTable replaces the table in the key of a letter whose table may have been renamed.

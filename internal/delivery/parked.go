@@ -152,6 +152,9 @@ func (p ParkedKeys) Postpone(key Key, xid uint32) {
 	}
 }
 
+// Free frees all events of a key. The caller will meet the dead letter's row, and park the key there.
+func (p ParkedKeys) Free(key Key) { delete(p, key) }
+
 // DoubtRows parks a key for all events if its dead letter was made from a row. A rewrite may have given that row a
 // later transaction ID than events that follow it. It does nothing unless each of the tables has an order column, by
 // which a retry finds the order again.

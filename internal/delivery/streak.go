@@ -101,6 +101,9 @@ type Streak struct {
 	key string
 	// values are the stored values that the Streak was loaded from.
 	values state.Values
+	// settlement is the stored Settlement that Load has applied, or nil.
+	settlement *Settlement
+
 	// index has earlier checkpoints, oldest first. Their snapshots translate a time or an LSN into transaction IDs.
 	index []checkpoint.Entry
 	// leftOutRows is the stored form of the LeftOutRows, or nil if there are none.
@@ -146,7 +149,7 @@ func Load(db database.DB, values state.Values) *Streak {
 		s.streakRecord = streakRecord{Version: version, Tables: map[string]*tableStreak{}}
 		s.unreadable = stored
 	}
-	s.applyStoredSettlement(state.SettledKey.In(values, s.key), (*Settlement).leaveOutReplaced)
+	s.settlement = s.applyStoredSettlement(state.SettledKey.In(values, s.key), (*Settlement).leaveOutReplaced)
 	s.inherit()
 	s.parts = loadParts(state.PartsKey.In(values, s.key), s.SystemID)
 	place := ""
@@ -208,6 +211,12 @@ func Resume(db database.DB, values state.Values, server checkpoint.ServerState) 
 	if s.Lineage == "" {
 		s.Lineage = rand.Text()[:13]
 		s.changed = true
+	}
+	if s.SystemID != server.SystemID { // Forget leaves these transaction IDs, which only delay or withhold a proof
+		s.Stale = 0
+		for _, t := range s.Tables {
+			t.Inherited = 0
+		}
 	}
 	s.SystemID = server.SystemID
 	s.Timeline = server.Timelines.Current()

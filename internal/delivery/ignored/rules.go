@@ -149,18 +149,52 @@ func Follow(ctx context.Context, db database.DB, values state.Values) (state.Val
 			continue
 		}
 		if rule.Until == 0 {
-			err := db.PG.With(ctx, func(conn *pgx.Conn) error {
-				const sql = "/* walferry:ignored */ select " + table.SnapshotXmax + " as until, to_json(now()) as ended"
-				return conn.QueryRow(ctx, sql).Scan(&rule.Until, &rule.Ended)
-			})
-			if err != nil {
-				return nil, fmt.Errorf("note the end of an entry of ignore.topics: %w", err)
+			var err error
+			if rule.Until, rule.Ended, err = present(ctx, db); err != nil {
+				return nil, err
 			}
 		}
 		wanted[key] = rule.encode()
 	}
 	maps.DeleteFunc(wanted, func(key string, value []byte) bool { return bytes.Equal(value, values[key]) })
 	return wanted, nil
+}
+
+// AfterMove returns what must be stored with the first checkpoint of another
+// cluster. The transaction IDs there do not tell which rows are older than the
+// end of a rule, so each rule that has ended covers all rows so far.
+func AfterMove(ctx context.Context, db database.DB, values state.Values) (state.Values, error) {
+	rules := storedRules(db.Settings, values)
+	if len(rules) == 0 {
+		return nil, nil
+	}
+
+	next, _, err := present(ctx, db)
+	if err != nil {
+		return nil, err
+	}
+
+	moved := state.Values{state.IgnoredKey.Of(db.CheckpointKey()): nil}
+	for key, rule := range rules {
+		if rule.Until != 0 {
+			rule.Until = next
+		}
+		moved[key] = rule.encode()
+	}
+	return moved, nil
+}
+
+// present returns the values of storedRule.Until and storedRule.Ended for a
+// rule that ends now.
+func present(ctx context.Context, db database.DB) (until uint64, now time.Time, err error) {
+	err = db.PG.With(ctx, func(conn *pgx.Conn) error {
+		const sql = "/* walferry:ignored */ select " + table.SnapshotXmax + " as until, to_json(now()) as ended"
+		return conn.QueryRow(ctx, sql).Scan(&until, &now)
+	})
+	if err != nil {
+		return 0, now, fmt.Errorf("note the end of an entry of ignore.topics: %w", err)
+	}
+	return until, now, nil
 }
 
 // Note stores the entries of ignore.topics. A command calls it before it

@@ -50,9 +50,17 @@ func NewRecord(c config.Config) Record {
 // RecordIn returns the record beside the checkpoint with the key base. It returns nil if there is none, if it cannot be read, or if it has
 // come from another cluster, as in a dump.
 func RecordIn(values state.Values, base, systemID string) *Record {
+	if r := LastRecord(values, base); r != nil && r.SystemID == systemID {
+		return r
+	}
+	return nil
+}
+
+// LastRecord is RecordIn for any cluster.
+func LastRecord(values state.Values, base string) *Record {
 	var r Record
 	err := json.Unmarshal(state.DestinationKey.In(values, base), &r)
-	if err != nil || r.Version != recordVersion || r.SystemID != systemID {
+	if err != nil || r.Version != recordVersion {
 		return nil
 	}
 	return &r
