@@ -1,11 +1,13 @@
 package source
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/state"
 )
@@ -38,4 +40,22 @@ func CheckGaps(values state.Values, key string, except ...string) error {
 		return hint.Errorf(HowToCloseGaps(open), GapAccepted)
 	}
 	return nil
+}
+
+// SkippedTables returns the tables of the checkpoints that are not among those which a command reads. A gap between
+// these checkpoints may have rows of them, and so stays open.
+func SkippedTables(read []config.Outbox, checkpoints ...*checkpoint.Checkpoint) []string {
+	skipped := map[string]bool{}
+	for _, c := range checkpoints {
+		for name := range c.Membership {
+			if isTable := strings.Contains(name, "."); isTable {
+				skipped[name] = true
+			}
+		}
+	}
+
+	for _, t := range read {
+		delete(skipped, t.Table)
+	}
+	return slices.Sorted(maps.Keys(skipped))
 }

@@ -40,6 +40,7 @@ func (a announcer) announce(ctx context.Context, d *deployment, p plan, losses L
 		which = "the rows of the outbox tables that meet the condition"
 	}
 	switch _, readable := a.DB.Broker.(broker.Readable); {
+	case p.move != nil: // it says what it selects once it has compared the rows
 	case readable:
 		a.detailf("selected %s, except those that a topic already has", which)
 	case p.bound.selectsAll():
@@ -55,8 +56,10 @@ func (a announcer) announce(ctx context.Context, d *deployment, p plan, losses L
 	if p.keepsSlot() {
 		a.note("keeps the slot, which is at " + d.slot.ConfirmedFlush.String() + ". To keep the order, some rows that it still has may be sent twice")
 	}
-	a.detailf("%s", p.bound.describe(a.DB.Broker))
-	if !a.Announced {
+	if p.move == nil {
+		a.detailf("%s", p.bound.describe(a.DB.Broker))
+	}
+	if !a.Announced && p.move == nil {
 		caveatf(Duplicates)
 	}
 	if p.keepsSlot() {

@@ -122,6 +122,8 @@ func (b backfiller) checkRelay(ctx context.Context, c *candidates, found searchR
 	return nil
 }
 
+const inboxForgets = "An inbox may have forgotten old events (docs/guides/moving.md)"
+
 // warnOfRepeats says how many rows a backfill is about to publish although a
 // bridge may have sent them. A backfill relies on no earlier proof, so each row
 // without a record counts. A repair has its own question.
@@ -129,7 +131,7 @@ func (b backfiller) warnOfRepeats(p plan, missing int64) {
 	overCheckpoint := b.backfill && !b.restart && p.stored != nil
 	if overCheckpoint && missing > 0 {
 		b.tell("warning: %d row{|s} will be published, and may {be a repeat|all be repeats}, because there is a checkpoint already. "+
-			"An inbox may have forgotten old events (docs/guides/moving.md)", missing)
+			inboxForgets, missing)
 	}
 }
 

@@ -164,14 +164,19 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 	evidence := s.rows.evidence
 	visit := func(row *table.Row, m *route.Message, broken *table.RowError) error {
 		seen.rows++
-		s.rows.findings.See(row)
 		s.progress(stageCandidates, seen.rows, s.rows.count)
 		if evidence.Rewritten(row) {
 			seen.rewritten = true
 		}
 		facts, err := evidence.Facts(row, delivery.Findings{Gap: true, ListedOnly: true})
+		s.rows.see(row, facts.State)
+
 		decision := facts.ForRepair()
+		decision.Settled = decision.Settled || evidence.Moved.Counted(row) // like the verified rows that are not read
 		switch {
+		case facts.State.Open() && s.rows.plan.move != nil:
+			evidence.Keys.Free(delivery.KeyOf(s.router, &row.Event))
+			return s.result.add(placeOf(row))
 		case facts.State.Open():
 			evidence.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
 			return s.result.add(placeOf(row)) // the publisher parks its key when it meets the row
@@ -275,16 +280,18 @@ func (s *search) noteRow(ctx context.Context, t *topic) error {
 	return err
 }
 
-// readOlderRows adds the rows from before the bound to the join. Such a row may have the id, key and value of a
+// readOlderRows adds the rows that are no candidates to the join. Such a row may have the id, key and value of a
 // candidate in another table, and its record must not count for that candidate.
 func (s *search) readOlderRows(ctx context.Context) error {
 	queries := s.rows.resolved.Queries()
 	bound := s.rows.plan.bound
-	if len(queries) < 2 || bound.selectsAll() || s.reader == nil {
+	move := s.rows.plan.move
+	hasOtherRows := !bound.selectsAll() || move.narrows()
+	if len(queries) < 2 || !hasOtherRows || s.reader == nil {
 		return nil
 	}
 	visit := func(row *table.Row, m *route.Message, _ *table.RowError) error {
-		isCandidate := row.XID >= bound.since
+		isCandidate := row.XID >= bound.since && !move.skips(row)
 		if m == nil || isCandidate || !s.mayReadTopic(m.Topic) {
 			return nil
 		}

@@ -35,6 +35,7 @@ func (f finisher) writeCheckpoint(ctx context.Context, store checkpoint.Store, d
 		Publication: d.publication,
 		Streak:      p.streak,
 		Adopted:     f.restart && p.keepsSlot() && p.stored == nil,
+		Also:        p.move.closing(),
 	}
 	if p.keepsSlot() {
 		first.Resume = *p.kept
@@ -88,9 +89,14 @@ func (f finisher) writeCheckpoint(ctx context.Context, store checkpoint.Store, d
 func (f finisher) totals(ctx context.Context, store checkpoint.Store, first delivery.FirstCheckpoint, p plan,
 	snapshot *table.Snapshot, out outcome,
 ) (totals *audit.Stream, err error) {
-	// In a new deployment, the candidates are exactly the rows that the slot
-	// does not send.
+	// In a new deployment and after a move, the findings have exactly the rows
+	// that the slot does not send.
 	isNew := !p.keepsSlot() && p.bound.selectsAll() && p.stored == nil
+	if p.move != nil && p.move.totals != nil {
+		p.move.totals.AddVerified(out.findings)
+		isNew = true
+	}
+
 	if isNew && f.Where == "" {
 		err = snapshot.With(func(conn *pgx.Conn) (err error) {
 			totals, err = database.FirstTotals(ctx, f.DB, conn, first.Publication)
@@ -111,8 +117,8 @@ func (f finisher) totals(ctx context.Context, store checkpoint.Store, first deli
 	return totals, err
 }
 
-// persistSlot creates the permanent slot. It must follow writeCheckpoint. In
-// the reverse order, a crash could leave the slot ahead of the checkpoint,
+// persistSlot creates the permanent slot. Except in a move, it must follow
+// writeCheckpoint. Otherwise a crash could leave the slot ahead of the checkpoint,
 // which looks like lost events.
 func (f finisher) persistSlot(ctx context.Context, d *deployment) error {
 	if err := f.dropLostSlot(ctx, d); err != nil {

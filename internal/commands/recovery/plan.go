@@ -75,6 +75,10 @@ type plan struct {
 	// the streak has no break.
 	slotHasTheRest bool
 
+	// move is nil unless `walferry init` backfills over the checkpoint of
+	// another cluster.
+	move *move
+
 	// slotStart is the start of the new slot, once that exists. It is 0 if the
 	// slot is kept.
 	slotStart event.LSN
@@ -100,6 +104,9 @@ func (pl planner) plan(d *deployment) (_ plan, err error) {
 	if pl.backfill {
 		p.streak.Forget(0)
 		p.bound = bound{why: "every row is a candidate"}
+		if isMove := current != nil && current.SystemID != d.state.SystemID && !pl.restart; isMove {
+			p.move = &move{request: pl.request, former: current, values: values}
+		}
 		p.kept, err = pl.slotForBackfill(d, current)
 		return p, err
 	}

@@ -11,7 +11,8 @@
 // which rows are candidates, that is, may not have been published (plan.go). It
 // looks for their records (find.go), leaves to an intact slot the rows that the
 // slot still has (pending.go), publishes the rest (sender.go), and writes the
-// checkpoint (finish.go).
+// checkpoint (finish.go). After a move to another cluster, the audit's totals
+// choose the candidates (move.go).
 package recovery
 
 import (
@@ -154,6 +155,9 @@ func newRecovery(r *request) *recovery {
 //     look as if another process had advanced it.
 //   - Until then a temporary slot retains the WAL. Postgres drops that slot
 //     when its connection ends.
+//   - In a move, the slot comes before the checkpoint. No bridge starts beside
+//     the checkpoint of another cluster, and the next run keeps the slot. In the
+//     other order, it would no longer see a move, and publish all rows.
 //
 // No bridge publishes during a recovery: on this server it cannot stream
 // without a slot, and one on another server is awaited. Earlier checkpoint
@@ -234,6 +238,12 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 		return &out.report, nil
 	}
 
+	slotComesFirst := p.move != nil
+	if slotComesFirst && !p.keepsSlot() {
+		if err := r.finisher.persistSlot(ctx, d); err != nil {
+			return nil, err
+		}
+	}
 	if out.report.Start, err = r.finisher.writeCheckpoint(ctx, store, d, p, snapshot, out); err != nil {
 		return nil, err
 	}
@@ -241,7 +251,7 @@ func (r *recovery) run(ctx context.Context) (*Report, error) {
 	// This is said at once, because the next run would no longer know where the
 	// gap began.
 	r.announcer.adviseReplay(losses, out.report.Start)
-	if !p.keepsSlot() {
+	if !slotComesFirst && !p.keepsSlot() {
 		if err := r.finisher.persistSlot(ctx, d); err != nil {
 			return nil, err
 		}

@@ -69,6 +69,7 @@ func (r *request) detailf(format string, args ...any) {
 // The stage names passed to Options.Progress. Each is printed after a count, as
 // in "120 rows read".
 const (
+	stageTotals     = "rows compared with their checksums"
 	stageCandidates = "rows read"
 	stageTopics     = "records read"
 	stageSending    = "rows published"

@@ -92,6 +92,11 @@ func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapsho
 	if err != nil {
 		return out, err
 	}
+	if p.move != nil {
+		if err := p.move.compare(ctx, snapshot, queries); err != nil {
+			return out, err
+		}
+	}
 	tables, err := s.locate(ctx, snapshot, queries)
 	for i, t := range tables {
 		queries[i] = t.Query
@@ -109,7 +114,10 @@ func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapsho
 		return out, err
 	}
 	defer evidence.Close()
-	if _, err := evidence.AwaitUpdates(ctx, s.DB, func(text string) { s.tell("%s", text) }); err != nil {
+	if p.move != nil { // no row's state rests on a transaction ID, so updates do not matter
+		evidence.Moved = p.move.totals
+		evidence.Keys.Passed() // the dead letters may have transaction IDs of the former server
+	} else if _, err := evidence.AwaitUpdates(ctx, s.DB, func(text string) { s.tell("%s", text) }); err != nil {
 		return out, err
 	}
 	if out.leftOut != nil {
@@ -157,7 +165,11 @@ func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapsho
 	if s.Found != nil {
 		s.Found(s.forecast(p, snapshot, out))
 	}
-	s.backfiller.warnOfRepeats(p, out.report.Missing)
+	if p.move != nil {
+		p.move.announce(c, out.report.Missing, found.readBack)
+	} else {
+		s.backfiller.warnOfRepeats(p, out.report.Missing)
+	}
 	acked, err := s.publish(ctx, pg.server, c, found, left, out.report.Missing)
 	out.report.Sent = acked.rows
 	out.report.Topics = acked.byTopic
@@ -251,7 +263,9 @@ func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResu
 			left.close()
 		}
 	}()
-	if !c.plan.keepsSlot() || found.missing == 0 {
+	// After a move, the new totals must lack each row that the slot will count.
+	beginsTotals := c.evidence.Moved != nil && c.count > 0
+	if !c.plan.keepsSlot() || found.missing == 0 && !beginsTotals {
 		return left, share, nil
 	}
 	slot := &pending{
@@ -280,6 +294,9 @@ func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResu
 		}
 		if inSlot {
 			candidatesInSlot++
+		}
+		if inSlot && beginsTotals && known != delivery.LeftOut {
+			c.findings.Unsee(row)
 		}
 		switch {
 		case known.Withheld():
@@ -415,6 +432,18 @@ func (s sender) sinkConfig(acked *acknowledged, total int64, fail func(error)) b
 		}
 	}
 	return delivery.Noting(s.DB, cfg)
+}
+
+// see notes a candidate in the findings. After a move they become the new
+// totals, which get the verified periods from the comparison instead.
+func (c *candidates) see(row *table.Row, known delivery.State) {
+	switch {
+	case c.evidence.Moved.Verifies(row):
+	case c.plan.move != nil && known == delivery.LeftOut:
+		c.findings.LeaveOut(row)
+	default:
+		c.findings.See(row)
+	}
 }
 
 // countPublished notes for the totals a row that is about to be published,

@@ -3,9 +3,6 @@ package repair
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
-	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -46,10 +43,6 @@ func readGaps(ctx context.Context, db database.DB) (gaps []acceptedGap, _ error)
 		if _, err := db.Resolve(ctx, conn); err != nil {
 			return err
 		}
-		read := map[string]bool{}
-		for _, t := range db.Database.Outbox {
-			read[t.Table] = true
-		}
 		for _, name := range names {
 			before, err := commands.SavedCheckpoint(values, key, name)
 			if err != nil {
@@ -64,24 +57,11 @@ func readGaps(ctx context.Context, db database.DB) (gaps []acceptedGap, _ error)
 			if advice := losses.Replay(db.Database); advice != "" {
 				lines = append(lines, advice)
 			}
-			gaps = append(gaps, acceptedGap{name: name, skipped: skippedTables(read, before, current), description: lines})
+			gaps = append(gaps, acceptedGap{name: name, skipped: source.SkippedTables(db.Database.Outbox, before, current), description: lines})
 		}
 		return nil
 	})
 	return gaps, err
-}
-
-// skippedTables returns the tables of the checkpoints that are not read.
-func skippedTables(read map[string]bool, checkpoints ...*checkpoint.Checkpoint) []string {
-	skipped := map[string]bool{}
-	for _, c := range checkpoints {
-		for name := range c.Membership {
-			if isTable := strings.Contains(name, "."); isTable && !read[name] {
-				skipped[name] = true
-			}
-		}
-	}
-	return slices.Sorted(maps.Keys(skipped))
 }
 
 // obstacle returns why the gap must stay open, or nil.

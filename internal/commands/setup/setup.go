@@ -55,6 +55,10 @@ type setup struct {
 	newPublication bool
 	// leftOutRows has the rows that are left out, or is nil.
 	leftOutRows *delivery.LeftOutRows
+	// continuesMove is true if a backfill replaces the checkpoint of another
+	// cluster.
+	continuesMove bool
+
 	// firstSlot is true if no earlier slot has left a checkpoint.
 	firstSlot bool
 	// resolved and tables are set by ensureTables.
@@ -140,6 +144,7 @@ func (s *setup) look(ctx context.Context) error {
 		moved = c.OfCluster(s.DB.Database.Slot, s.server.SystemID)
 	}
 	s.firstSlot = c == nil
+	s.continuesMove = moved != nil && s.backfill != nil && s.DB.AcceptGap
 	s.needsCheckpoint = s.slot == nil || c == nil || moved != nil
 	switch {
 	case moved != nil && !s.DB.AcceptGap:
@@ -315,7 +320,11 @@ func (s *setup) failure(ctx context.Context, err error) error {
 		if explained.Hint != "" {
 			explained.Hint += ". "
 		}
-		explained.Hint += fmt.Sprintf("Slot %q %s, and makes Postgres keep WAL: run `walferry init` again to finish, or `walferry drop` to remove it", s.DB.Database.Slot, left)
+		next := "run `walferry init` again to finish, or `walferry drop` to remove it"
+		if s.continuesMove {
+			next = "run this command again with --if-new to finish"
+		}
+		explained.Hint += fmt.Sprintf("Slot %q %s, and makes Postgres keep WAL: %s", s.DB.Database.Slot, left, next)
 	}
 	return explained
 }
