@@ -111,6 +111,12 @@ type GapError struct {
 	SlotIntact bool
 }
 
+// IsOtherCluster reports whether err says that the saved position is of another cluster than the server.
+func IsOtherCluster(err error) bool {
+	gap, isGap := errors.AsType[*GapError](err)
+	return isGap && gap.OtherCluster
+}
+
 func (e *GapError) Error() string {
 	if e.OtherCluster {
 		return fmt.Sprintf("slot %q: %s", e.Slot, e.Reason)

@@ -496,7 +496,7 @@ func (b *Bridge) inspect(ctx context.Context, v classification, err error) (*flo
 	case v.class == Lost: // that needs no answer
 		return &flow.Halt{Hint: v.hint, Damage: flow.Gap}, err
 	}
-	return &flow.Halt{Hint: v.hint}, err
+	return &flow.Halt{Hint: v.hint, OtherCluster: replication.IsOtherCluster(err)}, err
 }
 
 // waitsAt reports whether the bridge keeps running after a halt with that note, which may be nil.

@@ -163,12 +163,9 @@ var rules = []struct {
 	{lostBy("rows_removed"), Lost, recoverLost + ". To prevent it, give each standby hot_standby_feedback = on and a primary_slot_name"},
 	{lostBy("wal_level_insufficient"), Lost, recoverLost + ". To prevent it, set wal_level = logical on every server"},
 	{match.Of[*replication.SlotLostError], Lost, recoverLost},
-	{match.When(func(e *replication.GapError) bool { return e.OtherCluster }), Gap, "if both clusters are in use, for example staging and production: " +
-		"give this one a `name` or a `checkpoint.topic` of its own. " +
-		"Then run `walferry init`, or `walferry run --adopt-slot` if its slot was in use. " +
-		"If this server has replaced the other, follow docs/guides/moving.md: `walferry init --backfill --accept-gap` publishes every row that no topic has, " +
-		"also if its record has only expired. " +
-		"If you have verified on the old server that nothing is missing, and no service has written since, `walferry init --accept-gap` publishes nothing"},
+	{replication.IsOtherCluster, Gap, hint.Move + ". " +
+		"If both clusters are in use, for example staging and production: give this one a `name` or a `checkpoint.topic` of its own. " +
+		"Then run `walferry init`, or `walferry run --adopt-slot` if its slot was in use"},
 	{match.When(func(e *replication.GapError) bool { return e.OtherServer }), Gap, hint.LeaveOldPrimary +
 		"stop all instances, drop its slot if there is one, and `walferry init --backfill --accept-gap` publishes every row that no topic has"},
 	{match.When(func(e *replication.GapError) bool { return e.SlotIntact }), Gap, "if a copy of this server is in use, " +

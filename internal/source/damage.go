@@ -17,6 +17,8 @@ type Damage struct {
 	Gap       bool // events may be missing between the checkpoint and what the slot sends
 	// MayAwaitAdoption says that the slot works, has no checkpoint, and may be that of another program.
 	MayAwaitAdoption bool
+	// OtherCluster says that the state has come from another cluster, together with the database.
+	OtherCluster bool
 	// Unpublished are the tables whose rows may need a second repair, once they are in the publication and the bridge runs.
 	Unpublished []string
 }
@@ -27,6 +29,7 @@ func (d *Damage) Halt(reason, hint string) *flow.Halt {
 	if d != nil {
 		h.Damage = d.Kind
 		h.MayAwaitAdoption = d.MayAwaitAdoption
+		h.OtherCluster = d.OtherCluster
 		h.NeedsMigration = d.NeedsMigration
 	}
 	return h

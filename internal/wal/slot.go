@@ -335,6 +335,7 @@ func (s Slot) Inspect(ctx context.Context, conn *pgx.Conn) (*source.Damage, erro
 			return nil, stored.OfCluster(s.Config.Slot, server.SystemID)
 		}
 		d.Unbounded = true
+		d.OtherCluster = true
 		d.Kind = flow.Gone
 	case isGap && (gap.OtherServer || gap.SlotIntact):
 		return nil, d.Cause

@@ -355,8 +355,12 @@ func (r *restorer) choose(ctx context.Context, f forecast) (Choice, error) {
 	case hasNothingToChoose:
 		return Undecided, nil
 	case len(unrecorded) > 0:
-		return r.Choose(strings.Join(unrecorded, "; ") + ", and walferry has no record of which of them were delivered: " +
-			cmp.Or(f.amount, "no row") + " would be published")
+		why := strings.Join(unrecorded, "; ") + ", and walferry has no record of which of them were delivered: " +
+			cmp.Or(f.amount, "no row") + " would be published"
+		if r.damage.OtherCluster {
+			why = "the state is from another cluster: " + hint.Move + ". Otherwise a repair needs a choice: " + why
+		}
+		return r.Choose(why)
 	case r.Unattended:
 		return Undecided, errNeedsPerson
 	}

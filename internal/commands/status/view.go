@@ -28,6 +28,7 @@ import (
 	"github.com/walferry/walferry/internal/source"
 	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
+	"github.com/walferry/walferry/replication"
 )
 
 // View is what the instances of a deployment say about one database. `status` and `doctor` both draw their verdict from it.
@@ -253,7 +254,8 @@ func (v *View) inquire(ctx context.Context) *inquiry {
 		facts.Instance = &flow.Instance{Leads: s.Role == "leader", EventFails: s.Failing != ""}
 		q.ToldOfLoss = s.State == monitor.SlotLost || s.State == monitor.InGap
 	}
-	nobodyChecks := q.Holder == "" && (v.Running == nil || v.Running.State == monitor.Paused)
+	mayBeOnAnotherServer := q.Dropped && !q.ToldOfLoss
+	nobodyChecks := q.Holder == "" && (v.Running == nil || v.Running.State == monitor.Paused || mayBeOnAnotherServer)
 	switch {
 	case !nobodyChecks, v.classOf(found.err) == bridge.Retry:
 	case wiring.LacksAccess(v.storeErr):
@@ -301,6 +303,7 @@ func (v *View) checkStart(ctx context.Context, note *halt.PoisonNote, q *flow.In
 	switch {
 	case v.classOf(err) == bridge.Gap:
 		q.Start = damage.Halt("there is a gap: "+err.Error(), v.explain(err).Hint)
+		q.Start.OtherCluster = q.Start.OtherCluster || replication.IsOtherCluster(err)
 	case certain:
 		q.Start = damage.Halt(err.Error(), v.explain(err).Hint)
 	case note != nil && !note.Unproven:

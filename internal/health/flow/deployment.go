@@ -143,6 +143,8 @@ func (d Deployment) afterHalt(h *Halt) advice {
 		return d.passWithoutStore(h.Event, h.Hint)
 	case h.Event != nil:
 		return d.giveUp(h.Event, h.Hint)
+	case h.OtherCluster && !h.NeedsMigration:
+		return d.afterMove(h)
 	case h.Damage == Undamaged:
 		return action(cmp.Or(h.Hint, "correct that, and start walferry again"))
 	case h.MayAwaitAdoption:
@@ -162,6 +164,15 @@ func (d Deployment) afterHalt(h *Halt) advice {
 	next.Action = hint.Migrate
 	if h.Damage == Gone {
 		next.text = hint.Migrate + ". Then " + next.text
+	}
+	return next
+}
+
+// afterMove is the advice for the checkpoint of another cluster. A repair can replace only one that has come with the database.
+func (d Deployment) afterMove(h *Halt) advice {
+	next := advice{Step{Action: hint.IfMoved, Command: d.command("init", "--backfill", "--accept-gap")}, h.Hint}
+	if h.Damage != Undamaged {
+		next.text = hint.Move + ". If it is a copy for other consumers, " + hint.Restore
 	}
 	return next
 }

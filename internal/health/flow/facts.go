@@ -86,6 +86,8 @@ type Halt struct {
 	Event          *Event // nil unless one event is at fault
 	// MayAwaitAdoption says that the slot works, has no checkpoint, and may be that of another program.
 	MayAwaitAdoption bool
+	// OtherCluster says that the checkpoint is of another cluster. Only a person knows whether this one has replaced it.
+	OtherCluster bool
 	// OtherLeader names an instance that says that it leads although this server cannot be streamed, or is "".
 	OtherLeader string
 }

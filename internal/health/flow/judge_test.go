@@ -68,6 +68,7 @@ const (
 	repair    = "walferry repair --database shop"
 	setUp     = "walferry init --database shop"
 	acceptGap = "walferry init --accept-gap --database shop"
+	afterMove = "if the; walferry init --backfill --accept-gap --database shop"
 	doctor    = "walferry doctor --database shop"
 	resume    = "walferry resume --database shop"
 )
@@ -93,6 +94,8 @@ func instanceCases() map[string]judgeCase {
 		"a table that is gone":              {halt(Halt{Damage: Gone, NeedsMigration: true}), "halted", "run the; " + repair},
 		"a publication that is gone":        {halt(Halt{Damage: Gone, Hint: "`walferry init` creates it"}), "halted", repair},
 		"a gap":                             {halt(Halt{Damage: Gap, Hint: "`walferry repair` closes it"}), "halted", repair},
+		"another cluster":                   {halt(Halt{OtherCluster: true, Hint: hint.Move}), "halted", afterMove},
+		"its state, which a dump has moved": {halt(Halt{OtherCluster: true, Damage: Gone}), "halted", afterMove},
 		"a gap without a store":             {halt(Halt{Damage: Gap, Hint: "`walferry repair` closes it"}).withoutStore(), "halted", acceptGap},
 		"an alert about the slot in a halt": {halt(Halt{}).after(expiring), "stalled by postgres: it expires", "raise idle_replication_slot_timeout"},
 

@@ -27,6 +27,11 @@ func Errorf(hint, format string, args ...any) error {
 const (
 	// Restore is for something that a deployment has had, and that is gone or replaced.
 	Restore = "`walferry repair` restores what is missing, and publishes the rows that the broker may lack"
+	// IfMoved is the condition of Move.
+	IfMoved = "if the database was upgraded or moved to this server, stop all instances"
+	// Move is for the checkpoint of another cluster.
+	Move = IfMoved + ", and run `walferry init --backfill --accept-gap`. " +
+		"It publishes the rows that may be missing: without the audit, each row that no topic has (docs/guides/moving.md)"
 	// Migrate comes first if an outbox table is missing.
 	Migrate = "run the application's migration if that creates the table, or correct outbox.table"
 	// InitAsAdmin is for a step of `walferry init` that needs more rights.

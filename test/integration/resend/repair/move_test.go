@@ -74,7 +74,7 @@ func TestAMoveAfterACompleteDrainPublishesNothing(t *testing.T) {
 			s.Do(0, steps[1], "no row is missing")
 			s.stop()
 			s.move()
-			s.Do(67, "init", "`walferry init --accept-gap`", "moving.md")
+			s.Do(67, "init", "`walferry init --backfill --accept-gap`", "moving.md")
 			s.Do(0, steps[2])
 			s.stream()
 			s.Write("c1")
@@ -106,7 +106,7 @@ func TestAMoveAfterAnIncompleteDrainLosesNothing(t *testing.T) {
 	s.stop()
 	s.Write("c1")
 	s.move()
-	said := s.Do(0, s.guideCommands("If rows may be missing", 1)[0])
+	said := s.Do(0, s.guideCommands("Continue with one command", 1)[0])
 	if !regexp.MustCompile(`(?s)4 rows will be published, and may all be repeats.*published 4 rows`).MatchString(said) {
 		t.Errorf("got no count of the repeats before the result: %s", said)
 	}
