@@ -29,6 +29,7 @@ const initLong = "Create whatever is missing: the outbox tables, the publication
 	"  - Use one role that owns the tables and has REPLICATION, such as a superuser.\n\n" +
 	"A new slot sends only rows that are written after it was created. If a table already has rows, choose --backfill to publish them first, " +
 	"or --no-backfill. In a terminal, walferry asks.\n\n" +
+	"After an upgrade or a move of Postgres, use --backfill --accept-gap. With the audit, that publishes only the rows that may be missing.\n\n" +
 	"If Postgres does not accept connections yet, init waits for it until --timeout.\n\n" +
 	"With source: poll, init creates the schema walferry_poll instead of a publication and a slot. All rows that are not marked as sent will " +
 	"be published."
