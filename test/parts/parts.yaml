@@ -128,6 +128,10 @@
         TestRowsThatABackfillLeftOutAreNotVerified TestRowsThatATriggerKeepsAreReported TestRowsThatAreNotDueOrPendingAgain
         TestRowsThatTheSlotDoesNotShowAreUnknown TestTheBridgeReportsUnsentRowsEverywhere TestUnsentRowsAreFoundAmongUnknownOnes
         TestUnsentRowsAreNamedAndKept TestVerifiedRowsGoWhileLeftOutRowsStay
+    - in: test/integration/resend/move
+      tests: >-
+        TestAMovePublishesOnlyTheMissingRows/jetstream TestAMovePublishesOnlyTheMissingRows/webhook
+        TestDeadLettersKeepTheirMeaningAfterAMove/jetstream
     - in: test/integration/resend/reconcile
       tests: >-
         TestPrune TestPruneKeepsRowsFromBeforeTheirPublication TestPruneKeepsTheRowOfAnExpiredDeadLetter
@@ -259,8 +263,8 @@
 
 - name: resend
   level: regression
-  about: replay, reconcile, recover, repair, the audit and dead letters
-  needs: [servers]
+  about: replay, reconcile, recover, repair, moves of Postgres, the audit and dead letters (needs micromamba)
+  needs: [servers, neighbours]
   flags: -parallel 4
   runs:
     - {in: test/integration/resend/*}
@@ -617,7 +621,7 @@
     - {in: examples/shop/test, bench: ., flags: -benchtime 1x}
     - {<<: *units, bench: ., flags: -benchmem}
     - {in: test/integration/scale/age, tags: speed, run: TestTimes}
-    - {in: test/integration/scale/cluster test/integration/resend/restart, tags: speed, run: TestTimes}
+    - {in: test/integration/scale/cluster test/integration/resend/restart test/integration/resend/move, tags: speed, run: TestTimes}
     - {in: test/integration/scale/distance, tags: speed, run: TestTimes}
     - {in: test/integration/scale/volume, tags: speed, run: TestTimes TestKeepUnderLoad TestCost}
     - {in: test/integration/commands/oncall test/integration/sources/polling test/integration/scale/bounds, tags: speed, run: TestCost}
