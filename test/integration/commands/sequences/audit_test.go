@@ -121,6 +121,7 @@ func auditAs(w *world, a model.Audit) []model.Alarm {
 	w.story.tally["audited rows unsent"] += got.Unsent
 	w.story.tally["audits without a disturbance"] += either(undisturbed && !w.model.Reconfigured, 1, 0)
 	a.Verified = got.Verified
+	a.Complete = got.Unknown+got.Unsent == 0 && r.exit == 0
 	a.Alarms = got.Alarms
 	a.Undisturbed = undisturbed
 	w.observer.observe(model.Observation{CaughtUp: true, Audit: &a})

@@ -15,6 +15,7 @@ import (
 // The exit codes of docs/reference/commands.md.
 const (
 	exitError    = 1
+	exitUsage    = 64
 	exitPoison   = 65
 	exitSlotLost = 66
 	exitGap      = 67

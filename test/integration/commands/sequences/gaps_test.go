@@ -54,7 +54,7 @@ func recoverGap(w *world) {
 	w.observer.observe(model.Observation{Output: r.output})
 }
 
-// backfill replaces a lost slot as after a move to another server.
+// backfill replaces a lost slot with the command for a move.
 func backfill(w *world) {
 	if !w.bridge.crashed { // else the command has to end the open transactions
 		w.bridge.settle()

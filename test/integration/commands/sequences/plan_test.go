@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+
+	"github.com/walferry/walferry/internal/testkit/servers"
 )
 
 // An option is a choice of the configuration, the tables or the servers.
@@ -46,6 +48,8 @@ type options map[option]bool
 func (o options) String() string {
 	return fmt.Sprint(slices.DeleteFunc(slices.Sorted(maps.Keys(o)), func(name option) bool { return !o[name] }))
 }
+
+func (o options) postgresVersion() string { return either(o[postgres15], "15", servers.NewestPostgres) }
 
 // A row is what a service writes. Its kind is "", "null", "big", "no-key" or "illegal-topic".
 type row struct{ topic, key, kind string }
@@ -131,6 +135,7 @@ func newPlan(seed uint64, brokers, sources []string, migrates, audits bool) plan
 	p.addEdits()
 	p.addDeletions()
 	p.addNames()
+	p.addMoves()
 	return p
 }
 
@@ -197,6 +202,8 @@ func (d dice) step(index int, verb string) step {
 		}
 	case "backlog":
 		add(3+d.IntN(4), "", "", "", "", "", "", "", "", "null", "big")
+	case "move":
+		add(1+d.IntN(4), "", "", "", "", "", "null", "big")
 	case "add-reader":
 		add(2+d.IntN(3), "", "", "", "", "null", "illegal-topic")
 	case "bad-row":

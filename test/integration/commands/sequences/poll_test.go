@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 
@@ -95,6 +96,7 @@ func commitLate(w *world, t *table, rows []row) {
 	defer late.Close(w.ctx)
 	n := w.model.Next() + len(rows)
 	e := model.Event{N: n, Table: t.names[0], ID: strconv.Itoa(-1000 - n), Topic: "a", Key: fmt.Sprint("late", n), Value: new("late")}
+	e.At = time.Now().Add(-2 * time.Hour) // the default of its column
 	tx, err := late.Begin(w.ctx)
 	w.story.check(err)
 	_, err = tx.Exec(w.ctx, "insert into "+t.name+" (id, n, aggregatetype, aggregateid, "+w.db.payload+") values ($1, $2, $3, $4, 'late')",

@@ -36,7 +36,7 @@ type reader struct {
 
 // endsReader reports whether the second reader is dropped before a step, because its configuration would have to follow.
 func endsReader(verb string) bool {
-	return slices.Contains(migrations, verb) || strings.HasSuffix(verb, "switch-to-wal") || verb == "clean-up"
+	return slices.Contains(migrations, verb) || strings.HasSuffix(verb, "switch-to-wal") || strings.HasPrefix(verb, "move/") || verb == "clean-up"
 }
 
 // addReader sets up the second reader, stops it, and lets the first one prune rows that only it has sent.

@@ -88,6 +88,7 @@ func do(w *world, s step) {
 		"add-reader":   func() { addReader(w, t, s.rows) },
 		"run-reader":   func() { runReader(w); prune(w) },
 		"join-table":   func() { joinTable(w, s.rows, s.pick%2 == 0) },
+		"move":         func() { move(w, t, s, variant) },
 		"clean-up":     func() { cleanUp(w) },
 	}[verb]()
 }

@@ -111,7 +111,7 @@ func (s *worker) build(w *world, p plan) {
 }
 
 func (s *worker) createDatabase(w *world) {
-	if version := either(w.options[postgres15], "15", servers.NewestPostgres); version != s.version {
+	if version := w.options.postgresVersion(); version != s.version {
 		if s.postgres != nil {
 			w.story.check(s.postgres.Close())
 		}

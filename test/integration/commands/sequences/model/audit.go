@@ -22,7 +22,8 @@ func (a Alarm) overlaps(b Alarm) bool {
 
 // An Audit is what `walferry audit` has said while the bridge had caught up.
 type Audit struct {
-	Verified int // rows
+	Verified int  // rows
+	Complete bool // it has verified all rows
 	Alarms   []Alarm
 	// Undisturbed says that no step so far has altered a table, deleted a row, or touched the source or the broker.
 	Undisturbed bool
@@ -50,6 +51,11 @@ func (m *Model) judgeAlarms(alarms []Alarm) {
 func (m *Model) judgeAudit(a Audit, o Observation) {
 	m.judgeAlarms(a.Alarms)
 	m.judgeSilence(a)
+	m.verified = 0
+	if a.Complete {
+		m.verified = len(m.events)
+	}
+
 	least, most := 0, 0
 	for _, e := range m.events {
 		if e.gone || !m.settled(e) && !e.lost && !slices.Contains(o.Letters, e.N) { // the audit cannot see a loss inside the broker

@@ -87,6 +87,7 @@ type Observation struct {
 	Paused   bool     // a pause has been in effect since the last observation
 	CaughtUp bool     // the bridge runs, and has confirmed all writes
 	Replayed bool     // a replay of all rows has succeeded
+	Moved    bool     // the command has accepted a move to another cluster
 	Verdict  *Verdict
 	Answer   *Answer
 	Audit    *Audit
@@ -122,6 +123,7 @@ type Model struct {
 	shared     string      // the table that a second reader reads
 	ignored    string      // the topic that the configuration ignores
 	alarms     []Alarm     // those of the last audit
+	verified   int         // the last event before that audit, if it has verified all rows
 	violations []Violation
 }
 

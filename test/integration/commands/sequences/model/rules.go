@@ -122,6 +122,9 @@ func (m *Model) judgeRecord(r Record, o Observation) {
 	if r.Path == Stream && e.streamed && m.ExactlyOnce || r.Path == Table && visible && m.Readable && !m.Compacted && !o.repeats(e) {
 		m.violate(Repeated, "%s was published again (%s)", e, r.Path)
 	}
+	if o.Moved && r.Path == Table && m.survivesMove(e) {
+		m.violate(Repeated, "%s was published again after a move, although its period is verified", e)
+	}
 	if !e.delivered && !e.lost {
 		m.judgeFirst(e, r, o)
 	}
@@ -163,7 +166,10 @@ func (m *Model) judgeFirst(e *Event, r Record, o Observation) {
 		m.fresh[e.key()] = max(m.fresh[e.key()], e.N)
 	}
 	waits := func(other *Event) bool {
-		return slices.Contains(o.Letters, other.N) && !other.delivered && !other.lost && (other.Topic == e.Topic || other.Topic == "")
+		// The last records of a killed bridge are seen together with the letters that the move has made of rows which that bridge never had.
+		becameLetterLater := o.Moved && r.Path == Stream && other.bypassed && !other.open
+		isLetter := slices.Contains(o.Letters, other.N) && !becameLetterLater
+		return isLetter && !other.delivered && !other.lost && (other.Topic == e.Topic || other.Topic == "")
 	}
 	if culprit := m.before(e, waits); culprit != nil && o.Parking {
 		m.violate(Parked, "%s was published (%s) while event %d is a dead letter", e, r.Path, culprit.N)
