@@ -99,10 +99,18 @@ func (s *shop) checkDoctor(next step) {
 	s.Check(json.Unmarshal([]byte(p.Stdout()), &checks))
 	for _, c := range checks {
 		for _, cure := range c.Cure {
-			if c.Status != "error" || c.On != "database "+s.Name || cure.In != "shell" {
+			// A command that needs a person's decision stands in a sentence, after the same condition.
+			afterDecision := cure.In == "do" && next.Action != "" && strings.HasPrefix(cure.Text, next.Action) && command.MatchString(cure.Text)
+			isCommand := cure.In == "shell" || afterDecision
+			if c.Status != "error" || c.On != "database "+s.Name || !isCommand {
 				continue
 			}
-			if !strings.HasPrefix(cure.Text, "walferry "+next.name()) {
+
+			advised := cure.Text
+			if afterDecision {
+				advised = strings.Join(stepIn(cure.Text).Command, " ")
+			}
+			if !strings.HasPrefix(advised, "walferry "+next.name()) {
 				s.T.Errorf("status advises %+v, and doctor: %s", next, cure.Text)
 			}
 			return
@@ -165,7 +173,8 @@ func (o *operator) take(next step) {
 	if len(o.done) > maxCommands {
 		o.T.Fatalf("events do not flow after %q", o.done)
 	}
-	if args[0] == "repair" || args[0] == "init" && o.isNew() {
+	asksAboutRows := args[0] == "repair" || args[0] == "init" && o.isNew()
+	if asksAboutRows && !slices.Contains(args, "--backfill") {
 		args = append(args, "--backfill") // the answer to its question
 	}
 	if args[0] == "repair" {
