@@ -39,7 +39,7 @@ func main() {
 }
 
 func allMutants() []mutant {
-	return slices.Concat(mutants, ofTransactions, ofReader, ofRecovery, ofReconcile, ofCatchUp, ofDelivery, ofLoss, ofWindow, ofPolling, ofPrune, ofAudit, ofLetters)
+	return slices.Concat(mutants, ofTransactions, ofReader, ofRecovery, ofReconcile, ofCatchUp, ofDelivery, ofLoss, ofWindow, ofPolling, ofPrune, ofAudit, ofMoves, ofLetters)
 }
 
 // prove plants the mutants of this module that run selects.
