@@ -84,7 +84,7 @@ func (r Recovered) MustSend(t *testing.T, want []Content) {
 		t.Errorf("the report says %+v, want %d", r.Report, n)
 	}
 	isNeedless := func(line string) bool { // a promotion or a move is a reason to warn of lost transactions
-		countsRepeats := strings.Contains(line, "because there is a checkpoint already")
+		countsRepeats := strings.Contains(line, "will be published, and may")
 		return strings.Contains(line, "warning: ") && !strings.Contains(line, "events that the database has lost") && !countsRepeats
 	}
 	said := strings.Join(r.Said, "\n")
