@@ -85,7 +85,8 @@ func (r Recovered) MustSend(t *testing.T, want []Content) {
 	}
 	isNeedless := func(line string) bool { // a promotion or a move is a reason to warn of lost transactions
 		countsRepeats := strings.Contains(line, "will be published, and may")
-		return strings.Contains(line, "warning: ") && !strings.Contains(line, "events that the database has lost") && !countsRepeats
+		isOfAMove := strings.Contains(line, "events that the database has lost") || strings.Contains(line, "after a dump or a copy")
+		return strings.Contains(line, "warning: ") && !isOfAMove && !countsRepeats
 	}
 	said := strings.Join(r.Said, "\n")
 	if slices.ContainsFunc(r.Said, isNeedless) {
