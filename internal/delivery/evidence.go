@@ -98,7 +98,7 @@ func OpenVisiting(ctx context.Context, db database.DB, streak *Streak, visit fun
 		letters:     spill.NewTable(len(Digest{})+letterValueBytes, len(Digest{})),
 		shapes:      map[string][][]byte{},
 	}
-	e.LetterCounts, err = scanLetters(ctx, db, database.DB.RecallNow, nil, func(opener *Opener, l *state.Letter) error {
+	e.LetterCounts, err = scanLetters(ctx, db, database.DB.RecallNow, e.parksSince, func(opener *Opener, l *state.Letter) error {
 		visit(l)
 		return e.indexLetter(opener, l)
 	})

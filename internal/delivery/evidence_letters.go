@@ -66,6 +66,14 @@ func (e *Evidence) indexLetter(opener *Opener, l *state.Letter) error {
 	return nil
 }
 
+// parksSince returns the place from which on an open dead letter parks its keys.
+func (e *Evidence) parksSince(l *state.Letter) Since {
+	if !e.isOfFormerServer(l) {
+		return sinceLetter(l)
+	}
+	return sinceFormerLetter(l)
+}
+
 // isOfFormerServer reports whether a letter was made before the slot's database was moved to another cluster.
 func (e *Evidence) isOfFormerServer(l *state.Letter) bool {
 	bothKnown := l.Position.SystemID != "" && e.streak.SystemID != ""

@@ -149,13 +149,20 @@ const oldestKept = 10
 // queued after the letter. If passed is true for the letter, no earlier event can come, so it parks all events of its
 // key. passed may be nil.
 func Count(ctx context.Context, db database.DB, passed func(*state.Letter) bool) (LetterCounts, error) {
-	return scanLetters(ctx, db, database.DB.Recall, passed, nil)
+	place := func(l *state.Letter) Since {
+		// A letter that a command has made of a row is never passed: the slot may still send earlier events.
+		if passed != nil && l.Position.InWAL() && passed(l) {
+			return Since{}
+		}
+		return sinceLetter(l)
+	}
+	return scanLetters(ctx, db, database.DB.Recall, place, nil)
 }
 
 // scanLetters is Count, and calls each, unless it is nil, for every letter, open or closed. Before the first letter,
-// recall adds to db what is known of earlier sources.
+// recall adds to db what is known of earlier sources. place says from which event on an open letter parks its keys.
 func scanLetters(ctx context.Context, db database.DB, recall func(database.DB, context.Context) (database.DB, error),
-	passed func(*state.Letter) bool, each func(*Opener, *state.Letter) error,
+	place func(*state.Letter) Since, each func(*Opener, *state.Letter) error,
 ) (LetterCounts, error) {
 	c := LetterCounts{Keys: ParkedKeys{}}
 	letters := db.Letters
@@ -177,12 +184,7 @@ func scanLetters(ctx context.Context, db database.DB, recall func(database.DB, c
 		}
 		if l.Outcome == state.Open {
 			c.Open++
-			from := sinceLetter(l)
-			// A letter that a command has made of a row is never passed: the slot may still send earlier events.
-			slotHasPassed := passed != nil && l.Position.InWAL() && passed(l)
-			if l.Position.IsRowName() || slotHasPassed {
-				from = Since{}
-			}
+			from := place(l)
 			for key := range opener.Keys(l) {
 				c.Keys.Add(key, from)
 			}

@@ -79,3 +79,28 @@ func TestADiscardedLetterOfAFormerServerNeedsNoTransactionID(t *testing.T) {
 		e.Close()
 	}
 }
+
+func TestAnOpenLetterOfAFormerServerParksAllEventsOfItsKey(t *testing.T) {
+	db := options(t, "")
+	e := evidenceOf(Load(db, stored()), doubts{})
+	defer e.Close()
+	key := keyInAll([]byte("a"))
+	lowerID := Since{xid: 50}
+
+	for systemID, wantParked := range map[string]bool{"7": false, "6": true} {
+		l := letter("open", "big", 200, state.Open)
+		l.Position = event.Position{SystemID: systemID, Timeline: 1, CommitLSN: 0x1000}
+		keys := ParkedKeys{}
+		keys.Add(key, e.parksSince(l))
+
+		keys.Postpone(key, &rowOf(db, "another", "big", 60).Event)
+		if got := keys.Has(key, lowerID); got != wantParked {
+			t.Errorf("a letter of cluster %s: got parked %v, want %v", systemID, got, wantParked)
+		}
+
+		keys.Postpone(key, &rowOf(db, "open", "big", 60).Event)
+		if keys.Has(key, lowerID) {
+			t.Errorf("a letter of cluster %s parks the rows before its own", systemID)
+		}
+	}
+}

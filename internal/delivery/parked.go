@@ -60,6 +60,9 @@ type Since struct {
 	// table and id are hashes by which the WAL's copy of a row is recognized. table is 0 if the row cannot be
 	// recognized, or once the WAL has sent it.
 	table, id uint64
+
+	// former is true for a dead letter of a server that another has replaced. Only id is known then.
+	former bool
 }
 
 // SinceEvent returns the place of ev.
@@ -81,12 +84,21 @@ func SinceEvent(ev *decode.Event) Since {
 
 // sinceLetter returns the place of a dead letter's first event.
 func sinceLetter(l *state.Letter) Since {
+	if l.Position.IsRowName() {
+		return Since{}
+	}
+
 	s := SinceEvent(&decode.Event{Position: l.Position, XID: l.XID, Committed: l.Time})
 	if l.IDHash == "" { // else ID is shortened
 		s.table = maphash.String(seed, l.Where)
 		s.id = maphash.String(seed, l.ID)
 	}
 	return s
+}
+
+// sinceFormerLetter is sinceLetter after a move. The letter's LSN and transaction ID mean nothing on the new server.
+func sinceFormerLetter(l *state.Letter) Since {
+	return Since{former: true, id: sinceLetter(l).id}
 }
 
 var seed = maphash.MakeSeed()
@@ -100,8 +112,12 @@ func (s Since) IsBefore(at event.Position) bool {
 // transaction ID.
 func (s Since) before(other Since) bool {
 	switch {
+	case other == Since{}:
+		return false
 	case s == Since{}:
-		return other != s
+		return true
+	case s.former != other.former:
+		return s.former
 	case s.commit != 0 && other.commit != 0:
 		return cmp.Or(cmp.Compare(s.timeline, other.timeline), cmp.Compare(s.commit, other.commit), cmp.Compare(s.index, other.index)) < 0
 	case s.commit != 0 && s.time > other.time: // it has committed after the other's row was read
@@ -142,18 +158,20 @@ func (p ParkedKeys) has(key Key, at Since) bool {
 	return ok && !at.before(from)
 }
 
-// Postpone frees the events of the transaction in which a key was parked. The caller will meet the dead letter's row,
-// and park the key there.
-func (p ParkedKeys) Postpone(key Key, xid uint32) {
-	if from, ok := p[key]; ok && from.xid == xid {
-		from.xid = xid + 1
+// Postpone frees the events of the transaction in which a key was parked, or all if that was on a former server. row has
+// an open dead letter. The caller will meet that row again, and park the key there.
+func (p ParkedKeys) Postpone(key Key, row *decode.Event) {
+	from, isParked := p[key]
+	switch {
+	case !isParked:
+	case from.former && from.id == maphash.Bytes(seed, row.ID):
+		delete(p, key)
+	case !from.former && from.xid == row.XID:
+		from.xid++
 		from.table = 0
 		p[key] = from
 	}
 }
-
-// Free frees all events of a key. The caller will meet the dead letter's row, and park the key there.
-func (p ParkedKeys) Free(key Key) { delete(p, key) }
 
 // DoubtRows parks a key for all events if its dead letter was made from a row. A rewrite may have given that row a
 // later transaction ID than events that follow it. It does nothing unless each of the tables has an order column, by

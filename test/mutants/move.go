@@ -91,4 +91,11 @@ var ofMoves = []mutant{
 		checker: checker{"./internal/delivery", "TestADiscardedLetterOfAFormerServerNeedsNoTransactionID"},
 		says:    "a letter of cluster 6",
 	},
+	{
+		name:    "move-parks-by-transaction-id",
+		repeats: "a row with a lower transaction ID passes an open letter of the former server",
+		edits:   []edit{{"internal/delivery/evidence_letters.go", "if !e.isOfFormerServer(l) {", "if true {"}},
+		checker: checker{"./internal/delivery", "TestAnOpenLetterOfAFormerServerParksAllEventsOfItsKey"},
+		says:    "a letter of cluster 6",
+	},
 }

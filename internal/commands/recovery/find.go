@@ -174,11 +174,8 @@ func (s *search) readCandidates(ctx context.Context) (scan, error) {
 		decision := facts.ForRepair()
 		decision.Settled = decision.Settled || evidence.Moved.Counted(row) // like the verified rows that are not read
 		switch {
-		case facts.State.Open() && s.rows.plan.move != nil:
-			evidence.Keys.Free(delivery.KeyOf(s.router, &row.Event))
-			return s.result.add(placeOf(row))
 		case facts.State.Open():
-			evidence.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), row.Event.XID)
+			evidence.Keys.Postpone(delivery.KeyOf(s.router, &row.Event), &row.Event)
 			return s.result.add(placeOf(row)) // the publisher parks its key when it meets the row
 		case facts.State == delivery.Ignored:
 			seen.ignored++

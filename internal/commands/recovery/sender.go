@@ -116,7 +116,6 @@ func (s sender) publishMissing(ctx context.Context, pg *primary, p plan, snapsho
 	defer evidence.Close()
 	if p.move != nil { // no row's state rests on a transaction ID, so updates do not matter
 		evidence.Moved = p.move.totals
-		evidence.Keys.Passed() // the dead letters may have transaction IDs of the former server
 	} else if _, err := evidence.AwaitUpdates(ctx, s.DB, func(text string) { s.tell("%s", text) }); err != nil {
 		return out, err
 	}

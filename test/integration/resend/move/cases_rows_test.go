@@ -286,6 +286,31 @@ func TestOnlyTheRowsAfterAnOpenLetterAreParked(t *testing.T) {
 	})
 }
 
+// The letter has a higher transaction ID than the row that follows it on the new server.
+func TestALetterOfTheFormerServerParksTheRowsOfALaterRepair(t *testing.T) {
+	withEach(t, func(s *shop) {
+		s.poison.Table += ", park_keys: true"
+		s.burn(s.pg, 5000)
+		s.start()
+		s.sendLetter(aged("a", 5*day))
+		s.stop()
+		s.move()
+		s.resume()
+		s.stop()
+
+		s.Exec("SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+		later := aged("a", 0)
+		s.Exec(insertSQL("outbox", later))
+		s.write(aged("b", 0))
+		s.Do(0, "repair --yes")
+
+		s.expectOnce()
+		if got := s.openLetters(); len(got) != 2 || got[1] != later.id() {
+			s.T.Errorf("got the open dead letters %v, want the later row parked", got)
+		}
+	})
+}
+
 // The period differs, so only the letter tells that its row was given up.
 func TestADiscardedRowInAPeriodThatDiffersIsNotPublished(t *testing.T) {
 	withEach(t, func(s *shop) {
