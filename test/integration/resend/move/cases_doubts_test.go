@@ -207,15 +207,15 @@ func TestAnAlarmEndsOnlyIfItsRowIsPublished(t *testing.T) {
 func TestAFormerlyIgnoredTopicKeepsItsRows(t *testing.T) {
 	t.Parallel()
 
-	for _, ids := range []string{"higher", "lower"} {
+	for _, ids := range []string{"higher", "lower", "higher without a backfill"} {
 		t.Run(ids, func(t *testing.T) {
 			t.Parallel()
 			s := newShop(t, webhook)
 			next := s.newCluster()
-			if ids == "higher" {
-				s.burn(next, 5000)
-			} else {
+			if ids == "lower" {
 				s.burn(s.pg, 5000)
+			} else {
+				s.burn(next, 5000)
 			}
 
 			// The writer's clock is ahead, so only its transaction ID shows that the second row is older than the end of the rule.
@@ -231,7 +231,12 @@ func TestAFormerlyIgnoredTopicKeepsItsRows(t *testing.T) {
 			s.stream()
 			s.stop()
 			s.moveTo(next)
-			s.resume()
+			if ids == "higher without a backfill" {
+				s.Do(0, "init --accept-gap")
+				s.stream()
+			} else {
+				s.resume()
+			}
 
 			s.send(aged("later", -2*time.Hour))
 			s.expectOnce()
