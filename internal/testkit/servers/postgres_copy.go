@@ -10,6 +10,7 @@ import (
 
 // CopyDatabase copies a database into an empty one, as pg_dump and psql would. The usual binaries lack these programs.
 // It knows only the kinds of objects that walferry and its tests create, and copies no rights. Nobody may write meanwhile.
+// The source must be Postgres 15 or later.
 func CopyDatabase(ctx context.Context, fromDSN, toDSN string) error {
 	from, err := pgx.Connect(ctx, fromDSN)
 	if err != nil {
@@ -72,6 +73,8 @@ var (
 				pubviaroot::text, obj_description(oid, 'pg_publication'))
 			FROM pg_publication`,
 		`SELECT format('ALTER PUBLICATION %I ADD TABLE ONLY %s', pubname, prrelid::regclass) FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid`,
+		`SELECT format('ALTER PUBLICATION %I ADD TABLES IN SCHEMA %s', pubname, pnnspid::regnamespace)
+			FROM pg_publication_namespace JOIN pg_publication p ON p.oid = pnpubid`,
 	}
 )
 
