@@ -234,7 +234,7 @@ func (a *Audit) allCorrections() map[Key]*Totals {
 		}
 		c.periods = r.checks.corrections()
 		for _, p := range r.removed {
-			c.periods.add(period{Span: p.Span, sum: sum{}.minus(p.sum)})
+			c.periods.add(p.negated())
 		}
 		if c.id != 0 { // otherwise the table never had totals
 			all[r.key] = &c

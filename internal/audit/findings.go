@@ -62,7 +62,7 @@ func (f *Findings) See(row *table.Row) Minute {
 func (f *Findings) Unsee(row *table.Row) {
 	if f != nil && !row.Unsent {
 		r := f.tables[row.Event.Source].Row(&row.Event)
-		f.add(&f.found[row.Event.Source].seen, period{Span: r.Span(), sum: sum{}.minus(r.period().sum)})
+		f.add(&f.found[row.Event.Source].seen, r.period().negated())
 	}
 }
 

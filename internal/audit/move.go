@@ -107,11 +107,11 @@ func (t *MovedTable) compare(ctx context.Context, counted, corrections periods, 
 
 	t.judge(counted, corrections, found, doubts)
 
-	searched := t.inPeriods(func(p *movedPeriod) bool { return p.search != nil })
-	if searched == "false" {
+	searched := t.runs(func(p *movedPeriod) bool { return p.search != nil })
+	if len(searched) == 0 {
 		return nil
 	}
-	return t.read(ctx, searched, t.offer)
+	return t.read(ctx, t.inRuns(searched), t.offer)
 }
 
 // read visits the rows that meet a condition. After an error of Postgres, the transaction can continue.
@@ -132,10 +132,10 @@ func (t *MovedTable) period(at Minute) *movedPeriod {
 	return &t.periods[i]
 }
 
-// inPeriods returns an SQL condition that selects the dated rows of the chosen periods.
-func (t *MovedTable) inPeriods(chosen func(*movedPeriod) bool) string {
+// inRuns returns an SQL condition that selects the dated rows of a result of runs.
+func (t *MovedTable) inRuns(runs periods) string {
 	either := []string{"false"}
-	for _, run := range t.runs(chosen) {
+	for _, run := range runs {
 		either = append(either, t.within(run.Span))
 	}
 	return strings.Join(either, " or ")
@@ -171,7 +171,7 @@ func (t *MovedTable) UnverifiedSQL() string {
 	if t.Unproven != "" || hasUndated {
 		return ""
 	}
-	return t.inPeriods(func(p *movedPeriod) bool { return p.agreement != Agrees })
+	return t.inRuns(t.runs(func(p *movedPeriod) bool { return p.agreement != Agrees }))
 }
 
 // CountedRows returns for how many rows Move.Counted is true.
@@ -185,7 +185,7 @@ func (t *MovedTable) CountedRows() (n int64) {
 // Rows returns the rows that may be missing in the periods with an Agreement. Adjacent periods are joined.
 func (t *MovedTable) Rows(a Agreement) (all []Rows) {
 	for _, run := range t.runs(func(p *movedPeriod) bool { return p.result() == a }) {
-		all = append(all, Rows{Table: t.String(), From: run.From.Time(), To: run.To.Time(), Count: run.rows})
+		all = append(all, run.listed(t.Table, run.rows))
 	}
 	return all
 }

@@ -116,6 +116,9 @@ type period struct {
 	notes
 }
 
+// negated returns the period that takes the rows of p out of a sum.
+func (p period) negated() period { return period{Span: p.Span, sum: sum{}.minus(p.sum)} }
+
 func (p period) merged(o period) period {
 	return period{
 		Span: p.With(o.Span),
@@ -266,6 +269,6 @@ func (ps periods) appendTo(b []byte) []byte {
 	return b
 }
 
-func (p period) listed(t *Result, rows int64) Rows {
+func (p period) listed(t *Table, rows int64) Rows {
 	return Rows{Table: t.String(), From: p.From.Time(), To: p.To.Time(), Count: rows}
 }

@@ -82,7 +82,7 @@ func (r *Report) addUnsent(t *Result) {
 		}
 		r.stopAt(p.From)
 		r.UnsentRows += p.unsent
-		rows := p.listed(t, p.unsent)
+		rows := p.listed(t.Table, p.unsent)
 		rows.Gone = p.unsentGone()
 		if p.unsent == 0 {
 			r.Suspected = appendListed(r.Suspected, rows)
@@ -139,11 +139,11 @@ func (r *Report) addRows(t *Result, at tablePass) {
 	}
 	if unknownRows.rows > 0 {
 		r.UnknownRows += unknownRows.rows
-		r.Unknown = appendListed(r.Unknown, unknownRows.listed(t, unknownRows.rows))
+		r.Unknown = appendListed(r.Unknown, unknownRows.listed(t.Table, unknownRows.rows))
 	}
 	if changedRows.rows > 0 {
 		r.ChangedRows += changedRows.rows
-		r.Changed = appendListed(r.Changed, changedRows.listed(t, changedRows.rows))
+		r.Changed = appendListed(r.Changed, changedRows.listed(t.Table, changedRows.rows))
 	}
 }
 

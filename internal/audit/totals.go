@@ -65,7 +65,7 @@ func (s *Totals) Add(r Row, limit int) {
 // Remove undoes Add.
 func (s *Totals) Remove(r Row) {
 	if r != (Row{}) {
-		s.periods.add(period{Span: r.Span(), sum: sum{}.minus(r.period().sum)})
+		s.periods.add(r.period().negated())
 	}
 }
 
