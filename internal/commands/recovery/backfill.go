@@ -122,7 +122,9 @@ func (b backfiller) checkRelay(ctx context.Context, c *candidates, found searchR
 	return nil
 }
 
-const inboxForgets = "An inbox may have forgotten old events (docs/guides/moving.md)"
+// repeatsWarning is a format for Options.tell, whose arguments are a number of rows and a reason.
+const repeatsWarning = "warning: %d row{|s} will be published, and may {be a repeat|all be repeats}, because %s. " +
+	"An inbox may have forgotten old events (docs/guides/moving.md)"
 
 // warnOfRepeats says how many rows a backfill is about to publish although a
 // bridge may have sent them. A backfill relies on no earlier proof, so each row
@@ -130,8 +132,7 @@ const inboxForgets = "An inbox may have forgotten old events (docs/guides/moving
 func (b backfiller) warnOfRepeats(p plan, missing int64) {
 	overCheckpoint := b.backfill && !b.restart && p.stored != nil
 	if overCheckpoint && missing > 0 {
-		b.tell("warning: %d row{|s} will be published, and may {be a repeat|all be repeats}, because there is a checkpoint already. "+
-			inboxForgets, missing)
+		b.tell(repeatsWarning, missing, "there is a checkpoint already")
 	}
 }
 

@@ -118,8 +118,12 @@ func (m *move) closing() state.Values {
 	key := m.DB.CheckpointKey()
 	for _, name := range source.OpenGaps(m.values, key) {
 		before, err := commands.SavedCheckpoint(m.values, key, name)
-		readAll := err == nil && m.Where == "" && len(source.SkippedTables(m.DB.Database.Outbox, before, m.former)) == 0
-		if readAll {
+		if err != nil { // the gap stays open, and `walferry repair` reports the error
+			continue
+		}
+
+		hasReadAllTables := len(source.SkippedTables(m.DB.Database.Outbox, before, m.former)) == 0
+		if hasReadAllTables && m.Where == "" {
 			values[checkpoint.SavedKey(key, name)] = nil
 		}
 	}

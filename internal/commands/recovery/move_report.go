@@ -24,7 +24,10 @@ type moveReport struct {
 func (m *move) announce(c *candidates, missing int64, readBack bool) {
 	mayRepeat := m.report(c.snapshot, c.tables)
 
-	why := "no topic has {it|them}"
+	why := "no topic has them"
+	if missing == 1 {
+		why = "no topic has it"
+	}
 	if !readBack {
 		why = m.DB.Broker.Traits().Name + " cannot be read back"
 	}
@@ -33,9 +36,9 @@ func (m *move) announce(c *candidates, missing int64, readBack bool) {
 	case missing == 0:
 		m.Say("no row needs to be published")
 	case mayRepeat:
-		m.tell("warning: %d row{|s} will be published, and may {be a repeat|all be repeats}, because "+why+". "+inboxForgets, missing)
+		m.tell(repeatsWarning, missing, why)
 	default:
-		m.tell("%d row{|s} will be published, because "+why, missing)
+		m.tell("%d row{|s} will be published, because %s", missing, why)
 	}
 }
 

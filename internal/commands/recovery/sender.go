@@ -264,7 +264,8 @@ func (s sender) leaveToSlot(ctx context.Context, c *candidates, found searchResu
 	}()
 	// After a move, the new totals must lack each row that the slot will count.
 	beginsTotals := c.evidence.Moved != nil && c.count > 0
-	if !c.plan.keepsSlot() || found.missing == 0 && !beginsTotals {
+	needsSlotRows := found.missing > 0 || beginsTotals
+	if !c.plan.keepsSlot() || !needsSlotRows {
 		return left, share, nil
 	}
 	slot := &pending{

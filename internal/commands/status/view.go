@@ -255,7 +255,8 @@ func (v *View) inquire(ctx context.Context) *inquiry {
 		q.ToldOfLoss = s.State == monitor.SlotLost || s.State == monitor.InGap
 	}
 	mayBeOnAnotherServer := q.Dropped && !q.ToldOfLoss
-	nobodyChecks := q.Holder == "" && (v.Running == nil || v.Running.State == monitor.Paused || mayBeOnAnotherServer)
+	instanceChecks := v.Running != nil && v.Running.State != monitor.Paused && !mayBeOnAnotherServer
+	nobodyChecks := q.Holder == "" && !instanceChecks
 	switch {
 	case !nobodyChecks, v.classOf(found.err) == bridge.Retry:
 	case wiring.LacksAccess(v.storeErr):

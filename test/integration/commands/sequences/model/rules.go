@@ -169,7 +169,9 @@ func (m *Model) judgeFirst(e *Event, r Record, o Observation) {
 		// The last records of a killed bridge are seen together with the letters that the move has made of rows which that bridge never had.
 		becameLetterLater := o.Moved && r.Path == Stream && other.bypassed && !other.open
 		isLetter := slices.Contains(o.Letters, other.N) && !becameLetterLater
-		return isLetter && !other.delivered && !other.lost && (other.Topic == e.Topic || other.Topic == "")
+		isOutstanding := !other.delivered && !other.lost
+		parksThisTopic := other.Topic == e.Topic || other.Topic == ""
+		return isLetter && isOutstanding && parksThisTopic
 	}
 	if culprit := m.before(e, waits); culprit != nil && o.Parking {
 		m.violate(Parked, "%s was published (%s) while event %d is a dead letter", e, r.Path, culprit.N)
