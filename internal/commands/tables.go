@@ -39,7 +39,11 @@ func InspectTables(ctx context.Context, db database.DB, conn *pgx.Conn) (found f
 	var schemas, names, times, orders []string
 	for i, t := range tables {
 		schemas, names = append(schemas, t.Schema), append(names, t.Name)
-		times, orders = append(times, db.Database.Outbox[i].TimeColumn), append(orders, db.OrderOf(db.Database.Outbox[i]).Column)
+		order, timeColumn := db.OrderOf(db.Database.Outbox[i]), db.Database.Outbox[i].TimeColumn
+		if order.Dropped && timeColumn == config.OwnOrder { // another warning has the same cure
+			timeColumn = ""
+		}
+		times, orders = append(times, timeColumn), append(orders, order.Column)
 	}
 	var (
 		i                   int
@@ -137,7 +141,11 @@ func wrongColumn(t replication.Table, progress string, isTime bool, column, kind
 		return f
 	}
 	f.Found = fmt.Sprintf("table %s has no column %q", t, column)
-	f.Cure = []string{f.Cure[0] + ", or add the column:", fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s %s", t, pg.QuoteIdentifier(column), definition)}
+	add := fmt.Sprintf("ALTER TABLE %s ADD COLUMN %s %s", t, pg.QuoteIdentifier(column), definition)
+	if isTime && column == config.OwnOrder {
+		add = database.AddOrderSQL(t)
+	}
+	f.Cure = []string{f.Cure[0] + ", or add the column:", add}
 	return f
 }
 

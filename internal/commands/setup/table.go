@@ -33,7 +33,10 @@ func tableSQL(t decode.Table, outbox config.Outbox, version int, more ...string)
 			continue
 		}
 		kind := "text"
-		if column.Name == outbox.TimeColumn {
+		switch column.Name {
+		case config.OwnOrder: // now() would give all rows of a transaction the time of its start
+			kind = ownOrderSQL
+		case outbox.TimeColumn:
 			kind = commands.TimeColumnSQL
 		}
 		if i < len(decode.Roles) {
