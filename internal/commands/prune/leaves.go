@@ -3,9 +3,14 @@ package prune
 import (
 	"context"
 	"fmt"
+	"strings"
+	"time"
 
 	"github.com/walferry/walferry/internal/audit"
+	"github.com/walferry/walferry/internal/config"
+	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/cascades"
+	"github.com/walferry/walferry/internal/lib/pg"
 )
 
 // leaf is a table that stores rows: the outbox table itself, or one of its partitions.
@@ -19,7 +24,7 @@ type leaf struct {
 	// Pages is the size of the leaf when it was listed.
 	Pages int64
 
-	// Expired says that the leaf is a partition whose range can hold only old rows, and Young that it can hold none.
+	// Expired says that the leaf is a partition whose range is meant for old rows, and Young that it can hold none.
 	Expired, Young bool
 
 	// Overdue says that the partition has been expired for as long as its rows may wait for a drop.
@@ -38,19 +43,19 @@ func (l leaf) removal(s cascades.Statement) cascades.Removal {
 }
 
 func (t *pruner) leaves(ctx context.Context) ([]leaf, error) {
+	const parent = "case when tree.level > 0 then tree.parentrelid end"
 	sql := `/* walferry:leaves */ select c.oid::regclass::text as name,
 			coalesce(tree.parentrelid::text, '') as parent,
 			c.oid,
 			` + linkSQL + ` as link,
 			` + pagesSQL + ` as pages,
-			case when by_age then ` + onBound(upperBound, t.expired) + ` is true else false end as expired,
-			case when by_age then ` + onBound(lowerBound, t.age.Expired) + ` is false else false end as young,
-			case when by_age then ` + onBound(upperBound, t.overdue) + ` is true else false end as overdue,
+			` + t.boundIsBefore(parent, upperBound, t.expired) + ` is true as expired,
+			case when ` + rangeOf(parent, t.age.Column) + ` then ` + onBound(lowerBound, t.age.Expired) + ` end is false as young,
+			` + t.boundIsBefore(parent, upperBound, t.overdue) + ` is true as overdue,
 			` + t.sortsByAge() + ` as sorts_by_age,
 			` + indexOrderSQL() + ` as index,
 			c.relfilenode as file
-		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid,
-			lateral (select tree.level > 0 and ` + rangeOfAge("tree.parentrelid") + ` as by_age) partitioning
+		from pg_catalog.pg_class c left join pg_partition_tree($1::regclass) tree on tree.relid = c.oid
 		where c.relkind = 'r' and (tree.isleaf or c.oid = $1::regclass) order by name`
 	return readCatalog[leaf](ctx, t, sql, t.name, t.age.Column)
 }
@@ -76,9 +81,30 @@ func onBound(bound, expired string) string {
 	return "(select " + expired + " from " + bound + " as bound)"
 }
 
-// rangeOfAge returns the condition that a table is partitioned by ranges of the age.
-func rangeOfAge(parent string) string {
-	return "pg_get_partkeydef(" + parent + ") = format('RANGE (%I)', $2::text)"
+// rangeOf returns the condition that a table is partitioned by ranges of a column.
+func rangeOf(parent, column string) string {
+	return "pg_get_partkeydef(" + parent + ") = format('RANGE (%I)', " + pg.QuoteLiteral(column) + "::text)"
+}
+
+// rangeKeys returns the columns whose ranges say when the rows of a partition were written, with their conditions for a time.
+// Both config.OwnOrder and a UUIDv7 have the time of the insert. Each row is still judged by its own age.
+func (t *pruner) rangeKeys(at time.Time) []database.Age {
+	keys := []database.Age{database.AgeOf(t.outbox, t.ageType.LowestAge(at))}
+	if t.outbox.TimeColumn == config.OwnOrder {
+		byID := t.outbox
+		byID.TimeColumn = ""
+		keys = append(keys, database.AgeOf(byID, at))
+	}
+	return keys
+}
+
+// boundIsBefore returns the condition that a bound of a partition is before a time. It is NULL if the bound tells no time.
+func (t *pruner) boundIsBefore(parent, bound string, at time.Time) string {
+	var cases strings.Builder
+	for _, key := range t.rangeKeys(at) {
+		fmt.Fprintf(&cases, " when %s then %s", rangeOf(parent, key.Column), onBound(bound, key.Expired))
+	}
+	return "(case" + cases.String() + " end)"
 }
 
 // sortsByAge returns the condition that the type of the column sorts rows by their age. An id of type text does not,

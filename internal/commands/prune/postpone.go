@@ -22,7 +22,7 @@ func (t *pruner) postpone(ctx context.Context, old time.Time, wait time.Duration
 	if wait == 0 {
 		return nil
 	}
-	start, index, err := t.expiringPartition(ctx, old.Add(wait))
+	partition, err := t.expiringPartition(ctx, old.Add(wait))
 	if errors.Is(err, pgx.ErrNoRows) {
 		return nil
 	}
@@ -30,8 +30,8 @@ func (t *pruner) postpone(ctx context.Context, old time.Time, wait time.Duration
 		return err
 	}
 	cutoff := time.UnixMilli(0)
-	if start != "" {
-		if cutoff, err = t.afterNewestRow(ctx, start, index); err != nil {
+	if partition.start != "" {
+		if cutoff, err = t.afterNewestRow(ctx, partition); err != nil {
 			return err
 		}
 	}
@@ -41,31 +41,43 @@ func (t *pruner) postpone(ctx context.Context, old time.Time, wait time.Duration
 	return nil
 }
 
-// expiringPartition finds the partition that contains the cutoff, if it has expired at a later cutoff and the role may drop it.
-// A partition that a foreign key refers to is not worth the wait.
-// start is its lower bound, or "" for MINVALUE. It looks only at the first level, where no other partition has rows of
-// the same ages. Without such a partition, it returns pgx.ErrNoRows.
-func (t *pruner) expiringPartition(ctx context.Context, later time.Time) (start string, index audit.IndexOrder, err error) {
-	expiredThen := t.expiredAt(later)
-	containsCutoff := onBound(lowerBound, t.expired) + " is not false and not " + onBound(upperBound, t.expired)
-	sql := `/* walferry:expiring */ select coalesce(` + lowerBound + `, ''), ` + indexOrderSQL() + `
-		from pg_catalog.pg_inherits join pg_catalog.pg_class c on c.oid = inhrelid
-		where inhparent = $1::regclass and c.relkind = 'r' and ` + mayDropSQL("inhparent") + ` and not ` + isReferencedSQL + `
-			and case when ` + rangeOfAge("inhparent") + ` and ` + t.sortsByAge() + `
-				then ` + containsCutoff + ` and ` + onBound(upperBound, expiredThen) + ` end`
-	err = t.transact(ctx, func(tx pgx.Tx) error { return tx.QueryRow(ctx, sql, t.name, t.age.Column).Scan(&start, &index) })
-	return start, index, err
+// expiring is a partition that can soon be dropped.
+type expiring struct {
+	// start is the lower bound of the column key, or "" for MINVALUE.
+	key, start string
+
+	// index says how an index sorts the ages.
+	index audit.IndexOrder
 }
 
-// afterNewestRow returns the end of the millisecond of the newest row before a bound, or 1970 if there is no such row.
-func (t *pruner) afterNewestRow(ctx context.Context, bound string, index audit.IndexOrder) (time.Time, error) {
+// expiringPartition finds the partition that contains the cutoff, if it has expired at a later cutoff and the role may drop it.
+// A partition that a foreign key refers to is not worth the wait.
+// It looks only at the first level, where no other partition has rows of
+// the same ages. Without such a partition, it returns pgx.ErrNoRows.
+func (t *pruner) expiringPartition(ctx context.Context, later time.Time) (p expiring, err error) {
+	const parent = "inhparent"
+	containsCutoff := t.boundIsBefore(parent, lowerBound, t.expired) + " is not false and not " + t.boundIsBefore(parent, upperBound, t.expired)
+	sql := `/* walferry:expiring */ select coalesce(` + lowerBound + `, ''), ` + indexOrderSQL() + `,
+			(select attname::text from pg_catalog.pg_partitioned_table join pg_catalog.pg_attribute on attrelid = partrelid and attnum = partattrs[0]
+				where partrelid = inhparent)
+		from pg_catalog.pg_inherits join pg_catalog.pg_class c on c.oid = inhrelid
+		where inhparent = $1::regclass and c.relkind = 'r' and ` + mayDropSQL(parent) + ` and not ` + isReferencedSQL + `
+			and case when ` + t.sortsByAge() + ` then ` + containsCutoff + ` and ` + t.boundIsBefore(parent, upperBound, later) + ` end`
+	err = t.transact(ctx, func(tx pgx.Tx) error {
+		return tx.QueryRow(ctx, sql, t.name, t.age.Column).Scan(&p.start, &p.index, &p.key)
+	})
+	return p, err
+}
+
+// afterNewestRow returns the end of the millisecond of the newest row before a partition, or 1970 if there is no such row.
+func (t *pruner) afterNewestRow(ctx context.Context, p expiring) (time.Time, error) {
 	millis := `('x' || replace(left(age::text, 13), '-', ''))::bit(48)::bigint`
 	if t.outbox.TimeColumn != "" {
 		millis = `floor(extract(epoch from age::timestamptz) * 1000::numeric)`
 	}
 	sql := fmt.Sprintf(`select greatest(%s, -1)::bigint + 1
-		from (select (select %s from %s as t where %[2]s < %[4]s %s limit 1) as age) newest`,
-		millis, t.ageColumn(), t.name, pg.QuoteLiteral(bound), index.Descending())
+		from (select (select %s from %s as t where t.%s < %s and %[2]s is not null %[6]s limit 1) as age) newest`,
+		millis, t.ageColumn(), t.name, pg.QuoteIdentifier(p.key), pg.QuoteLiteral(p.start), p.index.Descending())
 	var end int64
 	err := t.probe(ctx, sql, &end)
 	return time.UnixMilli(end), err

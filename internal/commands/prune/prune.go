@@ -377,7 +377,7 @@ func (p *pass) findOld(ctx context.Context, t *pruner) error {
 
 // setCutoffs gives a table the cutoff of the pass, as the type of its age requires.
 func (p *pass) setCutoffs(t *pruner) {
-	t.expired = t.expiredAt(p.cutoff)
-	t.overdue = t.expiredAt(p.cutoff.Add(-p.partitionWait(t.outbox)))
+	t.expired = p.cutoff
+	t.overdue = p.cutoff.Add(-p.partitionWait(t.outbox))
 	t.setCutoff(t.ageType.LowestAge(p.cutoff))
 }

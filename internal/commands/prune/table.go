@@ -46,11 +46,11 @@ type pruner struct {
 	cutoff time.Time
 	age    database.Age
 
-	// expired is the database.Age.Expired of the pass, and present the database.Age.Limit of its beginning.
-	expired, present string
+	// present is the database.Age.Limit of the beginning of the pass.
+	present string
 
-	// overdue is like expired, for a time that is earlier by pass.partitionWait.
-	overdue string
+	// A partition has expired if its range ends before the time expired. overdue is earlier by pass.partitionWait.
+	expired, overdue time.Time
 
 	// patience is the result of patienceOfWriters.
 	patience time.Duration
@@ -96,11 +96,6 @@ type pruner struct {
 
 	// blockers are the other readers that have not released an old row.
 	blockers []readers.Entry
-}
-
-// expiredAt returns the database.Age.Expired for the rows that were written before a time.
-func (t *pruner) expiredAt(at time.Time) string {
-	return database.AgeOf(t.outbox, t.ageType.LowestAge(at)).Expired
 }
 
 // belowSQL returns the condition that a row was written by a transaction below a recent one.
