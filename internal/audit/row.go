@@ -314,13 +314,7 @@ func (t *Table) ShowsUnsent(ctx context.Context, conn *pgx.Conn) (shows bool, _ 
 	if obstacle, err := t.Check(ctx, conn); obstacle != nil || err != nil {
 		return false, err
 	}
-	undated := pg.QuoteIdentifier(t.Columns[t.age].Name)
-	if t.hasTimeColumn() {
-		undated += " is null"
-	} else {
-		undated += "::text not like '________-____-7%'"
-	}
-	sql := fmt.Sprintf("/* walferry:undated */ select bool_or(undated) is not true from (select %s as undated from %s limit 10000) first", undated, t.relation())
+	sql := fmt.Sprintf("/* walferry:undated */ select bool_or(undated) is not true from (select %s as undated from %s limit 10000) first", t.undatedSQL(), t.relation())
 	err := searchpath.QueryRow(ctx, conn, sql).Scan(&shows)
 	return shows, err
 }
