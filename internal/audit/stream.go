@@ -204,16 +204,20 @@ func (s *Stream) keyOf(l *decode.Layout, source *Table) Key {
 	return KeyOf(l.Schema + "." + l.Table)
 }
 
-// BeginNew begins the totals of a table under a pattern, of which no row was sent so far. Each row that they do not
-// count is then unsent.
+// BeginNew begins the totals of a table of which no row was sent so far. Each row that they do not count is then unsent.
 func (s *Stream) BeginNew(oid uint32, name string) {
 	if s == nil {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if named := s.tables[KeyOf(name)]; named == nil || named.oid != oid {
-		s.begin(keyOfOID(oid), oid, s.sourceOf(name), basisOfNewTable())
+
+	source, named := s.sourceOf(name), s.tables[KeyOf(name)]
+	switch {
+	case source != nil && !source.ByOID:
+		s.begin(KeyOf(name), oid, source, basisOfNewTable())
+	case named == nil || named.oid != oid:
+		s.begin(keyOfOID(oid), oid, source, basisOfNewTable())
 	}
 }
 

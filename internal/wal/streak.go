@@ -150,7 +150,7 @@ func (c *coverage) matched(ctx context.Context, before, now *replication.Publica
 	return c.followTables(ctx, false)
 }
 
-// countNewTables begins totals that show the rows which a new table had before it was published.
+// countNewTables begins totals that show the rows which a new table had before it was published, or before the configuration had it.
 func (c *coverage) countNewTables(p *replication.Publication) {
 	for oid, name := range c.DB.Memory().NewTables(p) {
 		c.totals.Load().BeginNew(oid, name)

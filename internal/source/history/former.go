@@ -18,7 +18,7 @@ type FormerSources struct {
 	Warn func(source, why string)
 	// Joined, if not nil, fails if a later configuration has a table. It is asked before the first row of a table is skipped.
 	Joined func(table string, looksLikeOutbox bool, at event.Position) error
-	// New, if not nil, is called before the first event of a new table under a pattern, unless Memory.See has got that table.
+	// New, if not nil, is called before the first event of a new table, unless Memory.See has got that table.
 	New func(oid uint32, name string)
 	// Lenient turns each refusal into a warning. It is for a reader that confirms nothing.
 	Lenient bool

@@ -442,8 +442,17 @@ func (m *Memory) expects(name string) bool {
 	return m.cfg.byPattern(name) && slices.ContainsFunc(m.Periods, wouldPublish)
 }
 
-// isNew reports whether a table with an expected name was never a source. No checkpoint then covers an event of it. The caller holds the lock.
-func (m *Memory) isNew(oid uint32, name string) bool { return m.byOID[oid] == nil && m.expects(name) }
+// isAdded reports whether the configuration has got a name since it was last used, and no earlier one has had it.
+func (m *Memory) isAdded(name string) bool {
+	hadName := func(p period) bool { return matchesAny(p.Tables, name) }
+	wasUsed := len(m.Periods) > 0 || len(m.Prefixes) > 0
+	return wasUsed && !slices.ContainsFunc(m.Periods, hadName)
+}
+
+// isNew reports whether a table with an expected or added name was never a source. None of its rows was then sent. The caller holds the lock.
+func (m *Memory) isNew(oid uint32, name string) bool {
+	return m.byOID[oid] == nil && (m.expects(name) || m.isAdded(name))
+}
 
 // NewTables returns the names of the new tables of p, by OID: see isNew. Call it before See or Use, and only if the checkpoint has no gap. After
 // a restore from a dump, all tables would seem new.

@@ -37,7 +37,7 @@ func afterTenants(entry string) *Memory {
 
 func TestWhichTablesAreNew(t *testing.T) {
 	p := publicationOf(listed{3, "ta.outbox", "13/2"}, listed{2, "trenamed.outbox", "12/1"}, listed{4, "tc.outbox", "14/2"}, listed{5, "wider.outbox", "15/2"})
-	if got, want := fmt.Sprint(afterTenants("*.outbox").NewTables(p)), "map[3:ta.outbox 4:tc.outbox]"; got != want {
+	if got, want := fmt.Sprint(afterTenants("*.outbox").NewTables(p)), "map[3:ta.outbox 4:tc.outbox 5:wider.outbox]"; got != want {
 		t.Errorf("got the new tables %s, want %s", got, want)
 	}
 }
