@@ -18,6 +18,7 @@ import (
 	"github.com/walferry/walferry/internal/commands/replay"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/source"
 )
@@ -171,7 +172,7 @@ func prospectOf(ctx context.Context, db database.DB, s replay.Saved) string {
 	case s.Reach == replay.OnlyInTable:
 		return "warning: the retention slot does not have the WAL after it. " + fromTable
 	case s.Room == nil:
-		return "you can replay from here for " + shortDuration(limits.MaxAge)
+		return "you can replay from here for " + plural.Duration(limits.MaxAge)
 	case *s.Room == 0:
 		return "warning: no room is left for the WAL after it, because walferry is further behind than the WAL that is kept for replays. " +
 			"That WAL goes as soon as walferry catches up, unless you raise retain.max_bytes first. Afterwards, " + fromTable
@@ -181,7 +182,7 @@ func prospectOf(ctx context.Context, db database.DB, s replay.Saved) string {
 	if limits.MaxAge == 0 {
 		return "you can replay from here for the next " + size
 	}
-	return "you can replay from here for " + shortDuration(limits.MaxAge) + " or the next " + size + ", whichever ends first"
+	return "you can replay from here for " + plural.Duration(limits.MaxAge) + " or the next " + size + ", whichever ends first"
 }
 
 // roomText rounds to whole mebibytes, so that a nearly unused limit of 1 GiB does not read 1024 MiB.
@@ -190,11 +191,6 @@ func roomText(bytes int64) string {
 		bytes = (bytes + humanize.MiByte/2) / humanize.MiByte * humanize.MiByte
 	}
 	return humanize.IBytes(uint64(bytes))
-}
-
-// shortDuration leaves out the minutes and seconds that are zero.
-func shortDuration(d time.Duration) string {
-	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(d.String())
 }
 
 func checkpointForgetCommand(p *process) *command {

@@ -154,6 +154,7 @@ func (s *pollSetup) ensurePolledTable(ctx context.Context, t *poll.Table, outbox
 	} else if err = cmp.Or(err, s.checkNewTable(ctx, database.Published(t.Query.Table))); err == nil {
 		schema := pg.QuoteIdentifier(t.Query.Table.Schema)
 		err = run(s.did, "created table "+name, polledTableSQL(t, outbox, s.server.Version), "GRANT USAGE, CREATE ON SCHEMA "+schema+" TO "+s.ownerRole())
+		s.newTable = true
 	}
 	if err == nil {
 		err = t.Fits()

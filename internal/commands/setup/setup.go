@@ -49,8 +49,6 @@ type setup struct {
 	// "" if none is known.
 	snapshot    string
 	publication *replication.Publication
-	// newTable is true if this run has created an outbox table.
-	newTable bool
 	// newPublication is true if this run has created the publication.
 	newPublication bool
 	// leftOutRows has the rows that are left out, or is nil.
@@ -58,6 +56,9 @@ type setup struct {
 	// continuesMove is true if a backfill replaces the checkpoint of another
 	// cluster.
 	continuesMove bool
+
+	// streamed has the tables of the stored checkpoint. It is nil without one.
+	streamed replication.Membership
 
 	// firstSlot is true if no earlier slot has left a checkpoint.
 	firstSlot bool
@@ -142,6 +143,7 @@ func (s *setup) look(ctx context.Context) error {
 	var moved error // not nil if the checkpoint belongs to another Postgres cluster
 	if c != nil {
 		moved = c.OfCluster(s.DB.Database.Slot, s.server.SystemID)
+		s.streamed = c.Membership
 	}
 	s.firstSlot = c == nil
 	s.continuesMove = moved != nil && s.backfill != nil && s.DB.AcceptGap

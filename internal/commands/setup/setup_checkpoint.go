@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgerrcode"
@@ -157,7 +158,7 @@ func (s *setup) recordLostWAL(ctx context.Context, store checkpoint.Store, slot 
 // the slot to send. It runs after the slot is created, because slot creation
 // may wait for transactions that write such rows.
 func (s *setup) noteOldRows(ctx context.Context) error {
-	tables := s.added
+	tables := s.newToSlot()
 	if s.slot == nil || s.needsCheckpoint {
 		tables = s.tables
 	}
@@ -183,9 +184,29 @@ func (s *setup) noteOldRows(ctx context.Context) error {
 		next = ". Once the bridge runs, `walferry repair` publishes them. If consumers do not need them, run `walferry settle --assume-delivered` instead"
 	}
 	for _, rows := range found {
-		s.did("note: " + rows + ". Rows from before the table was published, or from before the slot existed, are never sent" + next)
+		s.did("note: " + rows + ". Rows from before walferry had the table, or from before the slot existed, are never sent" + next)
 	}
 	return err
+}
+
+// newToSlot returns the tables that this run has added to the publication, and those that were in it before the
+// configuration named them. A bridge has passed the rows of the latter.
+func (s *setup) newToSlot() []replication.Table {
+	named := map[string]bool{}
+	for _, entry := range s.DB.ConfiguredOutbox() {
+		named[entry.Table] = true
+	}
+	streamed := map[string]bool{} // by their rows in the publication, which a renaming does not change
+	for _, published := range s.streamed {
+		streamed[published] = true
+	}
+
+	return slices.DeleteFunc(slices.Clone(s.tables), func(t replication.Table) bool {
+		name := t.Schema + "." + t.Name
+		wasStreamed := s.streamed == nil || s.streamed[name] != "" || streamed[s.publication.Membership[name]]
+		wasAdded := slices.ContainsFunc(s.added, func(added replication.Table) bool { return added.String() == t.String() })
+		return !wasAdded && (wasStreamed || !named[name])
+	})
 }
 
 // keepsGap reports whether a repair must precede the next start, and will

@@ -27,6 +27,7 @@ import (
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
+	"github.com/walferry/walferry/internal/lib/plural"
 	"github.com/walferry/walferry/internal/lib/quote"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/webroles"
@@ -46,6 +47,9 @@ type target struct {
 	conn   *pgx.Conn // logged in as walferry's own role; creates the slot
 	role   string    // the quoted name of walferry's own role
 	server replication.Server
+
+	// newTable is true if this run has created an outbox table.
+	newTable bool
 }
 
 // detail reports a line that needs no action. It must not be the only sign that events may be lost.
@@ -553,6 +557,10 @@ func (s *target) prepareUpkeep(ctx context.Context) error {
 			s.granted(fmt.Sprintf("role %s has %s on table %s, for the options audit and keep", s.role, rights, t))
 		}
 	}
+	if keep := s.DB.Database.Keep; s.newTable && keep > 0 {
+		s.did("delivered rows are deleted after " + plural.Duration(keep) + ", as keep says")
+	}
+
 	found, err := doctorchecks.CheckUpkeep(ctx, s.DB, s.conn)
 	for _, f := range found {
 		s.did(f.Label() + ": " + f.Sentence())

@@ -16,7 +16,7 @@ import (
 
 // What init says of rows that no slot will send.
 func neverSent(table string) string {
-	return "note: " + table + " has rows. Rows from before the table was published, or from before the slot existed, are never sent"
+	return "note: " + table + " has rows. Rows from before walferry had the table, or from before the slot existed, are never sent"
 }
 
 // olderRows is neverSent with its advice, which does not hold after an accepted gap.
