@@ -14,7 +14,6 @@ import (
 
 	"github.com/goccy/go-yaml"
 
-	"github.com/walferry/walferry/internal/commands/confignew"
 	"github.com/walferry/walferry/internal/config"
 )
 
@@ -225,7 +224,7 @@ func TestComposeConfigIsWhatANewUserGets(t *testing.T) {
 		if warnings := got.Warnings(); len(warnings) > 0 {
 			t.Errorf("service %s: got the warnings %q, want none", name, warnings)
 		}
-		fresh, err := config.Parse("config new", []byte(confignew.New("${WALFERRY_DSN}", "", "", "").YAML()), env)
+		fresh, err := config.Parse("config new", []byte(newFile("${WALFERRY_DSN}")), env)
 		if err != nil {
 			t.Fatal(err)
 		}

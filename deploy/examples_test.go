@@ -34,6 +34,13 @@ func keysIn(t *testing.T, text string) (keys []string) {
 	return keys
 }
 
+// newFile returns what `walferry config new` writes for an empty database.
+func newFile(dsn string) string {
+	f := confignew.New(dsn, "", "", "")
+	f.NewTable = true
+	return f.YAML()
+}
+
 func TestExamplesHaveTheKeysOfANewFile(t *testing.T) {
 	for name, example := range map[string]string{
 		"Compose":    read(t, "compose/walferry.yaml"),
@@ -41,7 +48,7 @@ func TestExamplesHaveTheKeysOfANewFile(t *testing.T) {
 		"Helm":       read(t, "helm/example.yaml") + "admin: {listen: set by the chart}",
 	} {
 		has := keysIn(t, example)
-		for _, key := range keysIn(t, confignew.New("", "", "", "").YAML()) {
+		for _, key := range keysIn(t, newFile("")) {
 			hasSafeDefault := key == ".kafka.compression" || key == ".databases.outbox.order_column"
 			if !slices.Contains(has, key) && !hasSafeDefault {
 				t.Errorf("the example for %s lacks %s", name, key)

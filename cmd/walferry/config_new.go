@@ -27,6 +27,7 @@ func configNewCommand(p *process) *command {
 			"In a script, pass --name. With the same name, the new file reuses the slot, also at another address. Each destination needs its own name. " +
 			"Without --name, if the database can be reached and has a deployment, a file for the same table and destination gets its name, slot and publication. " +
 			"Any other file begins a second deployment, while the first one keeps its unsent events and its WAL.\n\n" +
+			"If the database can be reached and the table does not exist, the file has keep: 7d and time_column: walferry_order. Otherwise they are comments.\n\n" +
 			"Keys that you added or changed by hand are not carried over. For a webhook, set WALFERRY_WEBHOOK_SECRET, or each call generates a new secret. " +
 			"If the database cannot be reached, the file gets the default slot name, which init refuses if the deployment has another slot.\n\n" +
 			"WALFERRY_DSN, WALFERRY_BROKERS, WALFERRY_TABLE and WALFERRY_TOPIC are the defaults of the flags with those names.",
@@ -95,7 +96,7 @@ func configNewCommand(p *process) *command {
 				return err
 			}
 		} else if given.DSN != "" {
-			printChoices(cmd, file.ChooseExternal(ctx, o))
+			printChoices(cmd, file.LookAtTable(ctx, o))
 		}
 		if err := writeNew(cmd, *path, file.YAML()); err != nil {
 			return err

@@ -5,10 +5,12 @@ databases:
     slot: walferry
     publication: walferry
     audit: true
+    keep: 7d # delete delivered rows at this age
     outbox:
       - table: public.outbox
         topic: outbox.event.{aggregatetype}
         headers: {eventType: type}
+        time_column: walferry_order
         columns: {tracecontext: tracecontext} # for the profile observe
     messages: # the shop writes some of its events with pg_logical_emit_message
       prefix: outbox

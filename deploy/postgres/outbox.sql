@@ -9,7 +9,7 @@ CREATE TABLE public.outbox (
     aggregateid   varchar(255) NOT NULL, -- the record's key: order is kept per key
     type          varchar(255) NOT NULL,
     payload       json,                  -- the record's value, published as it was written
-    walferry_order timestamptz DEFAULT clock_timestamp() -- sorts the rows in a recovery
+    walferry_order timestamptz DEFAULT clock_timestamp() -- the age of a row, and its order in a repair
 );
 
 -- With Supabase or PostgREST, default privileges may open the table to web clients.
@@ -22,3 +22,6 @@ END $$;
 -- Only inserts are events: deleting old rows costs nothing on the wire.
 CREATE PUBLICATION walferry FOR TABLE public.outbox
     WITH (publish = 'insert', publish_via_partition_root = true);
+
+-- The audit and keep find rows by their age.
+CREATE INDEX ON public.outbox (walferry_order);

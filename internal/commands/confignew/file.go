@@ -53,6 +53,7 @@ type File struct {
 	nullKeys, byteaKey      bool
 	fitted                  bool   // the columns are those of a table that the application has created
 	external                bool   // the application has created the table
+	NewTable                bool   // the table does not exist yet, so nobody can rely on its rows
 	unreachable             bool   // ChooseNames could not inspect the database
 	fromEnvironment         bool   // it stands for WALFERRY_DSN and WALFERRY_BROKERS, whose meaning an upgrade must not change
 	noRetention             bool   // the server cannot keep WAL for replays
@@ -87,7 +88,7 @@ func (f *File) YAML() string {
 	b.WriteString("# walferry.example.yaml has every key, with its default and what it does.\ndatabases:\n")
 	line(2, "- name", f.Name)
 	line(4, "dsn", f.DSN)
-	b.WriteString(f.sourceYAML() + f.auditYAML() + f.keepOffer() + "    outbox:\n")
+	b.WriteString(f.sourceYAML() + f.auditYAML() + f.keepYAML() + "    outbox:\n")
 	line(6, "- table", f.Table)
 	if f.external {
 		b.WriteString("        external: true # your migrations own the table: walferry does not create it, or add an index\n")
@@ -113,7 +114,7 @@ func (f *File) YAML() string {
 		line(8, "order_column", config.OwnOrder) // unlike commit times, it outlasts updates and rewrites
 	}
 	line(8, "time_column", f.timeColumn)
-	b.WriteString(f.progressYAML() + f.poisonOffer())
+	b.WriteString(f.ownTimeYAML() + f.progressYAML() + f.poisonOffer())
 	if !f.Polls && !f.stateless() && !f.noRetention {
 		b.WriteString("    retain: # WAL that Postgres keeps for `walferry replay`\n      max_bytes: 1GiB\n      max_age: 24h\n")
 	}
@@ -478,9 +479,9 @@ func (f *File) ownNames(db database.DB, catalog *deployment.Catalog, all []deplo
 	}
 }
 
-// ChooseExternal is for a file that is not fitted to a table. If its table exists, and is not one that `walferry init` creates, it makes the
-// table external, so that `walferry drop --tables` leaves it. Call ChooseNames first.
-func (f *File) ChooseExternal(ctx context.Context, db database.DB) []Line {
+// LookAtTable is for a file that is not fitted to a table. It finds out whether the table is new. If the table exists, and is not one that
+// `walferry init` creates, it makes it external, so that `walferry drop --tables` leaves it. Call ChooseNames first.
+func (f *File) LookAtTable(ctx context.Context, db database.DB) []Line {
 	_, published := db.Tables()
 	// The tables of a pattern are never dropped. notInspected has the note about an unreachable database.
 	if len(published) == 0 || f.unreachable {
@@ -498,9 +499,12 @@ func (f *File) ChooseExternal(ctx context.Context, db database.DB) []Line {
 		return unknown
 	}
 	configured := slices.Concat(published[0].Columns, []string{outbox.Progress.Column})
-	if len(tables[0].Columns) == 0 || tables[0].LooksCreatedByInit(configured) {
-		return nil
+	exists := len(tables[0].Columns) > 0
+	if !exists || tables[0].LooksCreatedByInit(configured) {
+		f.NewTable = !exists && f.continued == nil
+		return f.warnOfOffers()
 	}
+
 	f.external = true
 	note := fmt.Sprintf("table %s exists, and differs from the one that init creates. It gets external: true, so walferry never drops it. "+
 		"To fit the file to its columns, delete the file, and repeat this command with %s", outbox.Table, flag)
@@ -508,6 +512,21 @@ func (f *File) ChooseExternal(ctx context.Context, db database.DB) []Line {
 		note += ". Polling may then mark its rows as sent, so use an empty database for a trial"
 	}
 	return []Line{{"note", note}}
+}
+
+// warnOfOffers names the keys that the continued deployment has, and that f has only as comments.
+func (f *File) warnOfOffers() []Line {
+	if f.continued == nil || f.continued.recorded == nil || !f.canPrune() {
+		return nil
+	}
+
+	isUnset := func(key string) bool { return f.continued.recorded.Keys[key] == "" }
+	lost := slices.DeleteFunc([]string{"keep", "outbox.time_column"}, isUnset)
+	if len(lost) == 0 {
+		return nil
+	}
+	return []Line{{"warning", "the deployment has " + strings.Join(lost, " and ") + ". Its table exists, so this file has that only as a comment: " +
+		"remove the # to keep it"}}
 }
 
 // SetName says which deployment the file is for. Call NameAfter first. The slot of a new deployment depends only on the name and the database, so
@@ -595,12 +614,32 @@ var brokerOffers = map[string]string{
 	"rabbitmq": "    # ca_file: ca.pem # for a private CA; TLS and the login are in the URL: amqps://USER:${PASSWORD}@HOST\n",
 }
 
-// keepOffer is empty where keep would be refused, or may delete nothing. Like the audit, it needs the age of each row.
-func (f *File) keepOffer() string {
-	if f.stateless() || f.Progress.By == config.ByDelete || f.noAudit != "" {
+// canPrune is false where keep would be refused, or may delete nothing. Like the audit, it needs the age of each row.
+func (f *File) canPrune() bool {
+	return !f.stateless() && f.Progress.By != config.ByDelete && f.noAudit == ""
+}
+
+// keepYAML is only an offer unless the table is new, because no existing deployment may begin to delete rows.
+func (f *File) keepYAML() string {
+	switch {
+	case !f.canPrune():
 		return ""
+	case f.NewTable:
+		return "    keep: 7d # delete delivered rows at this age; without it, they stay\n"
 	}
 	return "    # keep: 7d # delete delivered rows at this age; by default they stay\n"
+}
+
+// ownTimeYAML names config.OwnOrder as the time column. An older table may lack that column or its index, so it gets only an offer.
+func (f *File) ownTimeYAML() string {
+	const key = "time_column: " + config.OwnOrder + " # the age of a row, whatever its id is"
+	switch {
+	case !f.canPrune(), f.external:
+		return ""
+	case f.NewTable:
+		return "        " + key + "\n"
+	}
+	return "        # " + key + "; needs an index\n"
 }
 
 // poisonOffer is empty if there is no store for dead letters.

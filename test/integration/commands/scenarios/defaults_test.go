@@ -103,8 +103,8 @@ func TestANewTableHasAnOrder(t *testing.T) {
 func TestANewConfigurationFitsAnOldTable(t *testing.T) {
 	t.Parallel()
 	inCell(t, site.WAL, toFile, func(c *cell) {
-		newWALConfig(c)
 		c.Exec("CREATE TABLE outbox (id uuid PRIMARY KEY, aggregatetype text NOT NULL, aggregateid text NOT NULL, type text NOT NULL, payload json)")
+		newWALConfig(c)
 		c.Do(0, "init --json", "note: no column gives the order of the rows in public.outbox")
 		c.Do(0, "doctor", "no column gives the order", "order_column", "ADD COLUMN walferry_order")
 		c.dropSlots()

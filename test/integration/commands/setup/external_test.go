@@ -14,7 +14,8 @@ import (
 func TestConfigNewLeavesTheApplicationsTable(t *testing.T) {
 	withBothSources(t, func(a application, source string) {
 		command := "config new -c - --sink file --dsn " + a.DSN + " " + source
-		want := a.Do(0, command)
+		want := a.Do(0, "config new -c - --sink file --dsn "+a.DSNOf("nobody")+" "+source) // it cannot see the table
+		want = regexp.MustCompile(` +# time_column: .*\n`).ReplaceAllString(strings.Replace(want, a.DSNOf("nobody"), a.DSN, 1), "")
 		a.Exec(ownTable + "ALTER TABLE outbox ADD seq bigserial UNIQUE, ADD xid xid8 NOT NULL DEFAULT pg_current_xact_id()")
 		external := regexp.MustCompile(` +external: true #.*\n`)
 		if got := a.Do(0, command, "--table public.outbox"); external.ReplaceAllString(got, "") != want {

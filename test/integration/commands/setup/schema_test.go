@@ -180,6 +180,7 @@ func TestADroppedOrderColumnIsAWarning(t *testing.T) {
 	if got := a.Query("SELECT string_agg(payload::text, ' ' ORDER BY walferry_order) FROM outbox"); got != `"a1" "a2"` {
 		t.Errorf("the column sorts the rows as %s", got)
 	}
+	a.Exec(advised(t, "CREATE INDEX", a.Do(1, "doctor", "no index begins with"))) // it has gone with the column
 	if said := a.Do(0, "init"); strings.Contains(said, "walferry_order") {
 		t.Errorf("with the column, init says %s", said)
 	}
@@ -207,7 +208,7 @@ func TestConfigNewFitsTheServer(t *testing.T) {
 		}
 		a.Do(0, "drop --yes")
 	}
-	a.Exec(ownTable)
+	a.Exec(strings.Replace(ownTable, "id bigserial", "id uuid", 1)) // without --table, the audit would find no age
 	if said := a.configNew(a.DSN, "--table outbox"); !strings.Contains(said, "wal_level is not logical") {
 		t.Errorf("config new does not warn of wal_level:\n%s", said)
 	}
