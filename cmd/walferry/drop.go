@@ -24,7 +24,8 @@ func dropCommand(p *process) *command {
 		Short: "Undo init, so that Postgres keeps no WAL for walferry",
 		Long: "Drop the replication slots and the checkpoints, and the publication if init created it. The outbox tables are kept unless you add " +
 			"--tables. Even then, a table is kept if it is external, only matches a pattern, has another reader, or lacks a configured column. " +
-			"Topics and walferry's role are always kept. So is the slot of another program, such as Debezium, that walferry has never adopted.\n\n" +
+			"Topics and walferry's role are always kept. So is the slot of another program, such as Debezium, that walferry has never adopted. " +
+			"Closed dead letters lose their payloads, if walferry has the rights of `walferry dlq purge`.\n\n" +
 			"The command lists what would be lost, and asks for confirmation. Stop `walferry run` first.",
 		Example: "  walferry drop\n" +
 			"  walferry drop --database shop --yes",

@@ -191,6 +191,8 @@ type Purged struct {
 	Letters int // have lost their event
 	// Held counts closed letters that still have it, because the store can delete only its oldest records, and one of those is needed.
 	Held int
+	// Holder is the Letter.Database of the first record that is needed, if Held is not 0. It is "" for the dead letter of a consumer.
+	Holder string
 }
 
 // PurgeChecker is implemented by Letters whose server may refuse Purge.

@@ -33,9 +33,8 @@ func (o Options) purgeLetters(ctx context.Context, cutoff time.Time, isOwn bool)
 	if purged.Letters > 0 {
 		o.Say(plural.Sprintf("deleted the events of %d closed dead letter{|s}", purged.Letters))
 	}
-	if purged.Held > 0 && !o.Background {
-		o.Say(plural.Sprintf("%d closed dead letter{|s} {keeps its event|keep their events}, because Kafka can delete only the oldest records of a topic, "+
-			"and an earlier one is still needed", purged.Held))
+	if held := deadletter.CheckPurged(o.DB, purged); held != nil && !o.Background {
+		o.Say(held.Error())
 	}
 	return nil
 }

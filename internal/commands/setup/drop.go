@@ -53,9 +53,12 @@ func Drop(ctx context.Context, db database.DB, tables bool, agree func([]string)
 		})
 		return err
 	}
-	steps := []func(context.Context) error{
-		d.connectExisting, d.checkFile, findSource, d.findCheckpoints, d.findCutover, d.findReader, d.findEmptySchemas, d.noteOthers,
+	steps := []func(context.Context) error{d.connectExisting, d.checkFile, findSource}
+	_, lettersAreRows := db.Store.(state.Tables)
+	if dropsLetters := tables && lettersAreRows; !dropsLetters {
+		steps = append(steps, d.findLetters)
 	}
+	steps = append(steps, d.findCheckpoints, d.findCutover, d.findReader, d.findEmptySchemas, d.noteOthers)
 	if tables {
 		steps = append(steps, d.findTables, d.findStateTables)
 	}
@@ -91,7 +94,8 @@ func (d *dropping) connectExisting(ctx context.Context) error {
 	_, inPostgres := d.DB.Store.(state.Tables)
 	inThatDatabase := inPostgres && !d.DB.State.Elsewhere()
 	if d.DB.Store != nil && !inThatDatabase {
-		advice += ". Its state stays in " + d.DB.Store.Place() + ", so a later database needs an entry with another name"
+		advice += ". Its state stays in " + d.DB.Store.Place() + ", so a later database needs an entry with another name. " +
+			"Before you remove the entry, run `walferry dlq purge`"
 		if !d.DB.Database.Polls() { // polling cannot tell the values of a dropped database from those of another deployment
 			advice += ". To reuse the name on this server, create the database, and run `walferry drop` before `walferry init`"
 		}
@@ -107,6 +111,7 @@ func (d *dropping) drop(ctx context.Context) error {
 		switch {
 		case err == nil:
 			d.did("dropped " + r.What)
+		case errors.Is(err, errHeld):
 		case errors.Is(err, errInUse):
 			d.did(r.What + " stays, because " + err.Error())
 		case r.Essential:

@@ -244,11 +244,13 @@ func (q Letters) addStubs(ctx context.Context, client *kgo.Client, stub func(*st
 
 // replacedUntil returns the offset before which stubs replace all records, or 0 if nothing is to be deleted. It counts the database's letters.
 func (q Letters) replacedUntil(ctx context.Context, stubs *spill.Table) (end int64, n state.Purged, err error) {
-	needed := false
+	needed, holder := false, ""
 	split := joiner{}
 	err = q.readFirst(ctx, func(r *kgo.Record) error {
 		at, err := lastStub(stubs, r)
-		needed = needed || at < 0
+		if at < 0 && !needed {
+			needed, holder = true, header(r, headerDatabase)
+		}
 		if at < 0 || isStub(r) {
 			return err
 		}
@@ -264,6 +266,9 @@ func (q Letters) replacedUntil(ctx context.Context, stubs *spill.Table) (end int
 		}
 		return nil
 	})
+	if n.Held > 0 {
+		n.Holder = holder
+	}
 	return end, n, err
 }
 

@@ -1,7 +1,6 @@
 package rights
 
 import (
-	"os"
 	"strings"
 	"testing"
 
@@ -79,29 +78,4 @@ func TestDropRefusesWhileAnotherProgramReadsTheSlot(t *testing.T) {
 	(&site.Deployment{Site: s, Source: site.WAL, Broker: brokers.Webhook(s)}).Use()
 	s.Do(1, "drop --tables --yes", "is in use")
 	s.AwaitQuery("0", "SELECT count(*) FROM outbox")
-}
-
-func TestAPurgeThatADroppedDeploymentBlocksSaysHowToContinue(t *testing.T) {
-	t.Parallel()
-	first := site.New(t)
-	second := site.New(t)
-	for _, s := range []*site.Site{first, second} {
-		d := &site.Deployment{Site: s, Source: site.WAL, Broker: brokers.Kafka(s)}
-		d.Use(site.Keys{Table: "on_poison: dead_letter", Sink: "max_record: 1KiB"})
-		file, err := os.ReadFile(s.Path)
-		s.Check(err)
-		s.Configure(strings.Replace(string(file), s.Name+"-dead", first.Name+"-dead", 1))
-		s.Do(0, "init")
-		d.Write("a1!")
-		bridge := s.Run()
-		s.AwaitDo(0, "dlq list", "open dead letters in topic "+first.Name+"-dead: 1")
-		s.Do(0, "dlq discard "+d.IDOf("a1!"))
-		bridge.Stop()
-	}
-	first.AwaitDo(0, "drop --yes")
-	second.Do(0, "dlq purge", "1 more follows", "including dropped ones")
-	first.Do(0, "dlq purge", "1 closed dead letter")
-	if said := second.Do(0, "dlq purge"); strings.Contains(said, "follow") {
-		t.Errorf("the purge is still blocked: %s", said)
-	}
 }

@@ -33,7 +33,7 @@ var needs = []struct{ command, postgres, events, checkpoints, deadLetters, trans
 	{"reconcile --repair", "SELECT", "READ, WRITE, CONFIGS", "READ, WRITE", "READ", "-"},
 	{"settle", "REPLICATION, SELECT", "DESCRIBE", "READ, WRITE", "READ", "-"},
 	{"prune", "REPLICATION, SELECT, DELETE", "DESCRIBE, CONFIGS", "READ", "READ", "-"},
-	{"dlq purge", "LOGIN", "-", "READ", "READ, WRITE, DELETE", "-"},
+	{"dlq purge", "-", "-", "READ", "READ, WRITE, DELETE", "-"},
 	{"drop", "REPLICATION, OWNER", "-", "READ, WRITE, CONFIGS", "-", "WRITE"},
 }
 
@@ -56,7 +56,7 @@ const additions = "\n## Further cases\n\n" +
 	"- `audit` needs the permissions of `settle`, and with `--repair` also those of `reconcile --repair`.\n" +
 	"- With the audit, `repair` needs REPLICATION to learn which periods are verified. Otherwise it may repeat their rows.\n" +
 	"- To register as a reader of its tables, the role needs INSERT, UPDATE and DELETE on `walferry_readers.tables`. `init` grants that.\n" +
-	"- `prune` and `keep` purge closed dead letters only if they have the permissions of `dlq purge`.\n" +
+	"- `prune`, `keep` and `drop` purge closed dead letters only if they have the permissions of `dlq purge`.\n" +
 	"- With the audit, `prune` should have WRITE on the checkpoints. Otherwise the periods in which it deletes rows become unknown.\n" +
 	"- `config validate`, `route` and `healthcheck` need no permissions.\n\n" +
 	"A command with `--dry-run` fails if the real run would lack a permission, and names what it cannot check. `repair` only warns, unless it has to restore the deployment.\n"
