@@ -611,6 +611,14 @@
     - {in: test/compat, run: TestGoGet}
     - {in: test/integration/commands/setup, run: TestQuickStart, env: WALFERRY_TEST_BINARY=$ROOT/dist/unpacked/walferry}
 
+- name: year
+  level: long
+  about: An hour of steady load with the file of `config new`, in which a week lasts 69 seconds (needs apt-get)
+  needs: [servers, prometheus]
+  verbose: true
+  runs:
+    - {in: test/integration/commands/defaults, tags: speed, run: TestAYearInAnHour}
+
 - name: speed
   level: long
   about: The packages for services beside hand-written code, single functions, the CPU time of traces, and the pace of webhooks
@@ -626,5 +634,5 @@
     - {in: test/integration/scale/volume, tags: speed, run: TestTimes TestKeepUnderLoad TestCost}
     - {in: test/integration/commands/oncall test/integration/sources/polling test/integration/scale/bounds, tags: speed, run: TestCost}
     - {in: test/integration/sources/synchronous, tags: speed, run: TestCost}
-    - {in: test/traces, tags: speed, run: TestCost}
+    - {in: test/traces test/integration/commands/defaults, tags: speed, run: TestCost}
     - {in: test/integration/destinations/webhook, tags: speed, run: TestPace, flags: -parallel 4}

@@ -106,9 +106,15 @@ const refuseScans = `CREATE FUNCTION refuse_scans() RETURNS event_trigger LANGUA
 
 func TestPartitioningFailsNoInsertAndScansUnderNoLock(t *testing.T) {
 	t.Parallel()
+	t.Run("age in the id", func(t *testing.T) { partitionBesideAWriter(t, site.Keys{}) })
+	t.Run("age in walferry_order", func(t *testing.T) { partitionBesideAWriter(t, site.Keys{Table: "time_column: walferry_order"}) })
+}
+
+func partitionBesideAWriter(t *testing.T, age site.Keys) {
+	t.Parallel()
 	s := newShop(t, brokers.Kafka)
 	s.Source.Keys.Database = "slot: $NAME, publication: walferry"
-	s.SetUp(site.Keys{Database: "audit: true", Table: "order_column: walferry_order"})
+	s.SetUp(site.Keys{Database: "audit: true", Table: "order_column: walferry_order"}, age)
 	s.Exec("ALTER TABLE outbox ALTER aggregatetype SET DEFAULT 'order', ALTER type SET DEFAULT 'placed'")
 	s.fill(deliveredRows, "1 day")
 	s.deliver()
