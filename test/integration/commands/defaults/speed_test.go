@@ -58,17 +58,21 @@ func TestCostOfTheIndex(t *testing.T) {
 }
 
 // TestCostOfTheTimeColumn compares how fast a backlog is published with the file of `config new`, and with that file without its time_column.
+// A third variant has only the index, which the walsender must read past.
 func TestCostOfTheTimeColumn(t *testing.T) {
-	const events = 400_000
-	measure := func(replacements ...string) (seconds float64) {
+	const events = 600_000
+	withoutKey := []string{activeTime, "\n        #"}
+	measure := func(migration string, replacements ...string) (seconds float64) {
 		t.Run("backlog", func(t *testing.T) {
 			s := newShop(t)
 			s.useNewFile(replacements...)
 			s.Do(0, "init")
+			s.Exec(migration)
 			for range events / 10_000 {
 				s.Exec(`INSERT INTO outbox (aggregatetype, aggregateid, type, payload)
 					SELECT 'order', n, 'placed', to_json(repeat('x', 200)) FROM generate_series(1, 10000) n`)
 			}
+			s.Exec("CHECKPOINT")
 
 			began := time.Now()
 			s.Do(0, "run --until-lsn "+s.Query("SELECT pg_current_wal_flush_lsn()"))
@@ -80,8 +84,10 @@ func TestCostOfTheTimeColumn(t *testing.T) {
 
 	samples := site.Samples{}
 	defer samples.Log(t)
-	measure() // Kafka warms up
+	measure("") // Kafka warms up
 	for range rounds {
-		samples.Add("speed, with the time column against without", measure(activeTime, "\n        #")/measure())
+		without := measure("", withoutKey...)
+		samples.Add("speed with the time column and its index", without/measure(""))
+		samples.Add("speed with only the index", without/measure("CREATE INDEX ON outbox (walferry_order)", withoutKey...))
 	}
 }
