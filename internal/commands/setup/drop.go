@@ -95,7 +95,7 @@ func (d *dropping) connectExisting(ctx context.Context) error {
 	inThatDatabase := inPostgres && !d.DB.State.Elsewhere()
 	if d.DB.Store != nil && !inThatDatabase {
 		advice += ". Its state stays in " + d.DB.Store.Place() + ", so a later database needs an entry with another name. " +
-			"Before you remove the entry, run `walferry dlq purge`"
+			"Until you remove the entry, `walferry dlq purge` can erase its closed dead letters"
 		if !d.DB.Database.Polls() { // polling cannot tell the values of a dropped database from those of another deployment
 			advice += ". To reuse the name on this server, create the database, and run `walferry drop` before `walferry init`"
 		}
