@@ -40,15 +40,19 @@ func TestAYearInAnHour(t *testing.T) {
 	sizes := map[string][]int64{}
 	ticker := time.NewTicker(20 * time.Second)
 	defer ticker.Stop()
-	for range 3 * *minutes {
+	for tick := range 3 * *minutes {
 		<-ticker.C
-		for name, size := range map[string]int64{
+		now := map[string]int64{
 			"the table and its indexes": s.number("SELECT pg_total_relation_size('outbox')"),
 			"the WAL that slots keep":   s.number("SELECT max(pg_current_wal_lsn() - restart_lsn) FROM pg_replication_slots"),
 			"the state":                 s.stateBytes(),
 			"walferry's memory":         memory.HighWater(bridge.PID()),
-		} {
+		}
+		for name, size := range now {
 			sizes[name] = append(sizes[name], size)
+		}
+		if tick%15 == 0 {
+			t.Logf("minute %d: %v", tick/3, now)
 		}
 	}
 
