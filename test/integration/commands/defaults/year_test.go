@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -93,13 +94,16 @@ func (s shop) number(sql string) int64 {
 	return n
 }
 
-// stateBytes returns the size of what compaction leaves of the checkpoint topic.
+// stateBytes returns the size of what compaction leaves of the checkpoint topic, without the index of earlier checkpoints.
+// No key shortens the week for which that is kept. TestIndexIsFineFirstAndCoarseLater shows its bound.
 func (s shop) stateBytes() (total int64) {
 	s.T.Helper()
 	latest := map[string]int{}
 	brokers.ReadKafka(s.T, site.Kafka(s.T), brokers.Topic(s.Name+"-state"), func(r *kgo.Record) { latest[string(r.Key)] = len(r.Value) })
-	for _, size := range latest {
-		total += int64(size)
+	for key, size := range latest {
+		if !strings.Contains(key, "/t/") {
+			total += int64(size)
+		}
 	}
 	return total
 }
