@@ -21,6 +21,20 @@ func (w *world) startBilling(v *version, member string) *process {
 	return launch(w.T, binary, w.dir, w.dsn, broker, w.prefix, member, v.name)
 }
 
+// billingIsShared reports whether two members have partitions. The first to start could otherwise handle all events alone.
+func (w *world) billingIsShared() bool {
+	name := w.prefix + "billing"
+	groups, _ := kadm.NewClient(must(kafkaClient())(w.T)).DescribeGroups(w.Context(), name) // the caller asks again
+
+	working := 0
+	for _, member := range groups[name].Members {
+		if assigned, ok := member.Assigned.AsConsumer(); ok && len(assigned.Topics) > 0 {
+			working++
+		}
+	}
+	return working == 2
+}
+
 // A group has one member of each version, and both are killed under load. Each successor has the other version.
 func TestTwoVersionsShareAnInboxWithSerialIDs(t *testing.T) {
 	eachReleaseFrom(t, tenth, func(t *testing.T, old *version) {
@@ -33,6 +47,7 @@ func TestTwoVersionsShareAnInboxWithSerialIDs(t *testing.T) {
 		versions := [2]*version{old, today}
 		for round := range rounds {
 			a, b := w.startBilling(versions[round%2], "a"), w.startBilling(versions[1-round%2], "b")
+			a.await("partitions for both members", w.billingIsShared)
 			w.exec(`insert into outbox (id, aggregatetype, aggregateid, type, payload)
 				select n, 'order', n % 40, 'Placed', json_build_object('n', n) from generate_series($1::int, $2) n`,
 				round*each+1, (round+1)*each)
@@ -40,8 +55,10 @@ func TestTwoVersionsShareAnInboxWithSerialIDs(t *testing.T) {
 			if round == rounds-1 {
 				want = rounds * each
 			}
-			a.await(fmt.Sprint(want, " invoices"), func() bool {
-				return w.text("select (count(distinct id) >= $1)::text from invoices", want) == "true"
+			// A member reaches the events of this round only after the duplicates in their partition.
+			a.await(fmt.Sprint(want, " invoices, and new ones of both versions"), func() bool {
+				return w.text("select (count(distinct id) >= $1 and count(distinct version) filter (where id::int > $2) = 2)::text from invoices",
+					want, round*each) == "true"
 			})
 			a.Kill()
 			b.Kill()

@@ -59,6 +59,15 @@ func (d deployment) purged() (count int, addition string) {
 	return must(strconv.Atoi(string(last.Data)))(d.T), last.Header.Get(additionHeader)
 }
 
+// prune runs a bridge beside the command, which waits for it if Postgres has written any WAL of its own.
+func (d deployment) prune() string {
+	d.Helper()
+	bridge := d.run(today, "streaming")
+	said := d.ok(today, "prune", "--keep", "7d")
+	bridge.stop().exits(0)
+	return said
+}
+
 // A missing message that the recorded number does not explain counts as an expired dead letter,
 // which stops all pruning. So does a purge that takes the recorded addition for its own.
 func TestRecordedPurgeIsNoExpiry(t *testing.T) {
@@ -73,7 +82,7 @@ func TestRecordedPurgeIsNoExpiry(t *testing.T) {
 		if recordedCount == 0 || recordedAddition == "" {
 			t.Fatalf("got the recorded number %d and addition %q, want both", recordedCount, recordedAddition)
 		}
-		contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 row")
+		contains(t, d.prune(), "deleted 1 row")
 
 		d.publish(today, "a2")
 		d.ok(today, "dlq", "purge")
@@ -84,6 +93,6 @@ func TestRecordedPurgeIsNoExpiry(t *testing.T) {
 		if addition == "" || addition == recordedAddition {
 			t.Errorf("got the addition %q, want a new one", addition)
 		}
-		contains(t, d.ok(today, "prune", "--keep", "7d"), "deleted 1 row")
+		contains(t, d.prune(), "deleted 1 row")
 	})
 }
