@@ -183,9 +183,10 @@ func TestUnsentRowsAreNotReportedForCorrectTenants(t *testing.T) {
 			t.Error("the log warns of a correct tenant")
 		}
 
+		// A wider pattern adds a table, whose earlier row nobody has sent.
 		s.Exec(createSQL("wider") + eventSQL("wider", "w1") + publishSQL("wider"))
 		s.read("*.outbox")
 		s.migrate(true)
-		s.expectAudit(3, 3, 0)
+		s.expectAudit(3, 2, 1)
 	})
 }
