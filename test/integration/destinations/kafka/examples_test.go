@@ -56,6 +56,9 @@ func TestAnUpgradeOfTheExamples(t *testing.T) {
 			publish("4")
 			s.Do(0, "replay --from upgraded", "replayed 1 event")
 			s.Run().AwaitState("streaming")
+			for _, cure := range []string{"ALTER TABLE", "CREATE INDEX"} { // that table lacks the time column of today's example
+				s.Exec(regexp.MustCompile(cure + `[^;]*;`).FindString(s.Do(1, "doctor", cure)))
+			}
 			s.Do(0, "audit")
 			s.Do(0, "reconcile")
 			s.Do(0, "repair --yes")
