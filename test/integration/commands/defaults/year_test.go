@@ -27,6 +27,10 @@ var minutes = flag.Int("minutes", 60, "how long TestAYearInAnHour writes")
 const insertEither = `INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
 	VALUES (CASE WHEN random() < 0.5 THEN uuidv7() ELSE gen_random_uuid() END, 'order', $1, 'placed', $2)`
 
+// insertEarlier gives the totals all the periods that they can have. No key shortens a period, so that would take over two hours.
+const insertEarlier = `INSERT INTO outbox (aggregatetype, aggregateid, type, payload, walferry_order)
+	SELECT 'order', 'earlier', 'placed', '1', now() - n * interval '1 minute' FROM generate_series(600, 1, -1) n`
+
 // A week lasts 69 seconds. A day would be shorter than the least max_age.
 func TestAYearInAnHour(t *testing.T) {
 	at := site.On(t, site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"autovacuum": "on", "checkpoint_timeout": "30s"}}))
@@ -36,6 +40,7 @@ func TestAYearInAnHour(t *testing.T) {
 	s.Do(0, "init")
 	bridge := s.stream()
 	alerts := s.monitor(bridge)
+	s.Exec(insertEarlier)
 	load := s.Load(insertEither, 100)
 
 	sizes := map[string][]int64{}
@@ -67,7 +72,8 @@ func TestAYearInAnHour(t *testing.T) {
 		}
 	}
 
-	load.Prove(s.Payloads)
+	isEarlier := func(payload []byte) bool { return string(payload) == "1" }
+	load.Prove(func() [][]byte { return slices.DeleteFunc(s.Payloads(), isEarlier) })
 	s.AwaitDo(0, "audit --json", `"unknown_rows": 0`, `"unsent_rows": 0`)
 	fired, err := alerts.Query(t.Context(), fmt.Sprintf(`present_over_time(ALERTS{alertstate="firing"}[%dm])`, 2**minutes))
 	if err != nil || len(fired) > 0 {
