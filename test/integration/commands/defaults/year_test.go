@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/testkit/brokers"
 	"github.com/walferry/walferry/internal/testkit/memory"
 	"github.com/walferry/walferry/internal/testkit/repo"
@@ -107,7 +108,7 @@ func (s shop) stateBytes() (total int64) {
 	latest := map[string]int{}
 	brokers.ReadKafka(s.T, site.Kafka(s.T), brokers.Topic(s.Name+"-state"), func(r *kgo.Record) { latest[string(r.Key)] = len(r.Value) })
 	for key, size := range latest {
-		if !strings.Contains(key, "/t/") {
+		if !strings.Contains(key, string(state.Index)) {
 			total += int64(size)
 		}
 	}
