@@ -3,7 +3,7 @@ module github.com/walferry/walferry/inbox/redisinbox
 
 go 1.26.0
 
-require github.com/redis/go-redis/v9 v9.24.0
+require github.com/redis/go-redis/v9 v9.24.1
 
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
