@@ -9,8 +9,6 @@ const (
 	letterStream = "walferry_dead_letters"
 	// purgedSubject has the number of messages that purges have deleted from letterStream.
 	purgedSubject = "__walferry." + letterStream + ".v1.purged"
-	// additionHeader tells one addition to that number from another.
-	additionHeader = "walferry-addition"
 )
 
 // purgeRecording is the stream of dead letters after a purge by a release.
@@ -51,12 +49,12 @@ func (d deployment) restorePurge(r purgeRecording) {
 	}
 }
 
-// purged returns the number of purged messages, and the name of the last addition to it.
-func (d deployment) purged() (count int, addition string) {
+// purged returns the number of purged messages.
+func (d deployment) purged() int {
 	d.Helper()
 	stream := must(d.js.Stream(d.Context(), letterStream))(d.T)
 	last := must(stream.GetLastMsgForSubject(d.Context(), purgedSubject))(d.T)
-	return must(strconv.Atoi(string(last.Data)))(d.T), last.Header.Get(additionHeader)
+	return must(strconv.Atoi(string(last.Data)))(d.T)
 }
 
 // prune runs a bridge beside the command, which waits for it if Postgres has written any WAL of its own.
@@ -69,7 +67,7 @@ func (d deployment) prune() string {
 }
 
 // A missing message that the recorded number does not explain counts as an expired dead letter,
-// which stops all pruning. So does a purge that takes the recorded addition for its own.
+// which stops all pruning.
 func TestRecordedPurgeIsNoExpiry(t *testing.T) {
 	eachOf(t, since(eleventh), func(t *testing.T, old *version) {
 		r := recordingOf(t, old, "purge", func() purgeRecording { return recordPurge(t, old) })
@@ -78,20 +76,16 @@ func TestRecordedPurgeIsNoExpiry(t *testing.T) {
 		d.ok(today, "init")
 		d.publish(today, "a1")
 		d.restorePurge(r)
-		recordedCount, recordedAddition := d.purged()
-		if recordedCount == 0 || recordedAddition == "" {
-			t.Fatalf("got the recorded number %d and addition %q, want both", recordedCount, recordedAddition)
+		recordedCount := d.purged()
+		if recordedCount == 0 {
+			t.Fatal("the recording has no purged message")
 		}
 		contains(t, d.prune(), "deleted 1 row")
 
 		d.publish(today, "a2")
 		d.ok(today, "dlq", "purge")
-		count, addition := d.purged()
-		if count != recordedCount+1 {
+		if count := d.purged(); count != recordedCount+1 {
 			t.Errorf("got %d purged messages, want %d", count, recordedCount+1)
-		}
-		if addition == "" || addition == recordedAddition {
-			t.Errorf("got the addition %q, want a new one", addition)
 		}
 		contains(t, d.prune(), "deleted 1 row")
 	})

@@ -17,7 +17,8 @@ const (
 	leastSize = 2 << 20
 	// mostRoom is the most room that walferry looks for on servers.
 	mostRoom = 16 << 40
-	// modestSize is what a stream gets if the room cannot be measured, or if many streams share it.
+	// modestSize is the most that a stream gets without a limit of its account, and what it gets if many streams share the room.
+	// A server's room does not show what other accounts were promised, and the server does not start if those limits no longer fit.
 	modestSize = 4 << 30
 )
 
@@ -72,17 +73,6 @@ func (a account) free() int64 {
 func (a account) partOf(room, parts int64) int64 {
 	equalShare := room / int64(max(1, a.Streams))
 	return inMiB(min(room/parts, max(equalShare, modestSize)))
-}
-
-// partOfMeasured is partOf for a result of measureRoom. Of a server's own room, it takes less: by default that is computed from the
-// free disk at each start, and some versions do not load a stream whose size no longer fits.
-func (a account) partOfMeasured(room, parts int64) int64 {
-	part := a.partOf(room, parts)
-	isRoomOfAccount := a.Limits.MaxStore >= 0 && a.free() < room+room/16
-	if isRoomOfAccount {
-		return part
-	}
-	return min(part, max(a.partOf(room, 4*parts), modestSize))
 }
 
 // fit returns the size of a new stream that should have want bytes; 0 means no limit. Unless want is exact, it leaves room for later streams.

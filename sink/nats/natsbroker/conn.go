@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
@@ -279,6 +280,11 @@ func (c *Conn) get(ctx context.Context, stream string, q query) (m *Message, err
 	return m, nil
 }
 
+// Get returns a message of a stream, or nil.
+func (c *Conn) Get(ctx context.Context, stream string, sequence uint64) (*Message, error) {
+	return c.get(ctx, stream, query{Sequence: sequence})
+}
+
 // Last returns the last message of a stream that matches a filter, or nil.
 func (c *Conn) Last(ctx context.Context, stream, filter string) (*Message, error) {
 	return c.get(ctx, stream, query{Last: filter})
@@ -346,12 +352,13 @@ func (c *Conn) createWithin(ctx context.Context, limits *jetstream.AccountInfo, 
 	}
 	if how.parts > 0 {
 		room, isKnown, err := c.measureRoom(ctx, cfg)
-		switch {
-		case err != nil:
+		if err != nil {
 			return nil, err
-		case isKnown:
-			cfg.MaxBytes = min(cfg.MaxBytes, a.partOfMeasured(room, how.parts))
-		case a.Limits.MaxStore < 0:
+		}
+		if isKnown {
+			cfg.MaxBytes = min(cfg.MaxBytes, a.partOf(room, how.parts))
+		}
+		if a.Limits.MaxStore < 0 {
 			cfg.MaxBytes = min(cfg.MaxBytes, modestSize)
 		}
 	}
@@ -405,16 +412,16 @@ func lacksRoom(err error) bool {
 	return Code(err) == codeNoStorage || Code(err) == codeNoPeers && strings.Contains(err.Error(), "insufficient storage")
 }
 
-// Delete erases a message of a stream. It returns false if the message is gone, but this call is not known to have deleted it.
-func (c *Conn) Delete(ctx context.Context, stream string, sequence uint64) (deleted bool, err error) {
-	var answer struct{ Success bool }
-	if err = c.call(ctx, "STREAM.MSG.DELETE."+stream, query{Sequence: sequence}, &answer); err == nil {
-		return answer.Success, nil
+// Delete deletes a message of a stream, unless it is gone. The server does not overwrite it, because it would write a block of 8 MB anew for that.
+func (c *Conn) Delete(ctx context.Context, stream string, sequence uint64) error {
+	err := c.call(ctx, "STREAM.MSG.DELETE."+stream, map[string]any{"seq": sequence, "no_erase": true}, new(struct{}))
+	if err == nil {
+		return nil
 	}
-	if m, getErr := c.get(ctx, stream, query{Sequence: sequence}); m == nil && getErr == nil {
-		return false, nil
+	if m, getErr := c.Get(ctx, stream, sequence); m == nil && getErr == nil {
+		return nil
 	}
-	return false, fmt.Errorf("delete message %d of stream %s: %w", sequence, stream, err)
+	return fmt.Errorf("delete message %d of stream %s: %w", sequence, stream, err)
 }
 
 // ownKey marks, in its metadata, a stream for events that walferry has created. It changes no other.
@@ -490,6 +497,10 @@ func (c *Conn) createForEvents(ctx context.Context, want wantedStream, subjects,
 		what += fmt.Sprintf(" (reduced from %v to fit JetStream's limits)", want.MaxBytes)
 	}
 	did(what)
+	if seconds := info.Config.MaxAge.Seconds(); want.parts > 0 && seconds > 0 {
+		rate := humanize.Bytes(uint64(float64(info.Config.MaxBytes) / seconds))
+		did(fmt.Sprintf("that holds %s of messages a second. For more, raise its max_bytes with `nats stream edit %s`", rate, want.Name))
+	}
 	return nil
 }
 

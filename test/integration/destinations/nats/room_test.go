@@ -53,15 +53,15 @@ func TestANewStreamTakesUpToHalfOfTheRoom(t *testing.T) {
 		taken       int64 // by another stream
 		least, most int64
 	}{
-		"large server":          {options{JetStream: large}, "", 0, 12 * gib, 13 * gib},
+		"large server":          {options{JetStream: large}, "", 0, 4 * gib, 4 * gib},
 		"small server":          {options{JetStream: small}, "", 0, gib, 5 * gib / 2},
-		"beside a reservation":  {options{JetStream: large}, "", 80 * gib, 4 * gib, 10 * gib},
+		"beside a reservation":  {options{JetStream: large}, "", 94 * gib, 2 * gib, 3 * gib},
 		"account":               {options{JetStream: large, Config: limited("max_file: 40GB")}, "", 0, 20 * gib, 20 * gib},
-		"limit for each stream": {options{JetStream: large, Config: limited("disk_max_stream_bytes: 10GB")}, "", 0, 10 * gib, 10 * gib},
+		"limit for each stream": {options{JetStream: large, Config: limited("disk_max_stream_bytes: 10GB")}, "", 0, 4 * gib, 4 * gib},
 		"cluster":               {options{Nodes: 3, JetStream: large}, "", 0, 4 * gib, 4 * gib},
 		// The account counts each replica, but reports the reservation of only one.
 		"account in a cluster": {options{Nodes: 3, JetStream: large, Config: limited("max_file: 60GB")}, "", 14 * gib, 2 * gib, 3 * gib},
-		"no right to update":   {options{JetStream: large, Config: denying("$JS.API.STREAM.UPDATE.>")}, asWalferry, 0, 12 * gib, 13 * gib},
+		"no right to update":   {options{JetStream: large, Config: denying("$JS.API.STREAM.UPDATE.>")}, asWalferry, 0, 4 * gib, 4 * gib},
 		"used account":         {options{JetStream: small, Config: limited("max_file: 4GB")}, "", 2 * gib, gib / 2, gib},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -71,7 +71,7 @@ func TestANewStreamTakesUpToHalfOfTheRoom(t *testing.T) {
 				w.reserve("other", c.taken)
 			}
 			s := w.site(c.keys, "", "")
-			s.Do(0, "init")
+			s.Do(0, "init", "of messages a second", "max_bytes")
 			w.expectSize(w.name, c.least, c.most)
 			w.reserve("later", c.most)
 			s.Run()
@@ -140,6 +140,28 @@ func TestSeveralInitsAtOnce(t *testing.T) {
 				p.Exit(0)
 			}
 		})
+	}
+}
+
+// At a start, a server enables its accounts in any order, and the limit of each must fit beside the streams so far.
+func TestAServerStartsBesideAnAccountWithALargeLimit(t *testing.T) {
+	t.Parallel()
+	w := own(t, servers.NATSOptions{JetStream: "max_file_store: 100GB", Config: `no_auth_user: own
+accounts {OWN {jetstream: enabled, users: [{user: own, password: p}]}, OTHER {jetstream {max_file: 90GB}}}`})
+	w.site("", "", "").Do(0, "init", "7.1 kB of messages a second")
+	for range 12 {
+		must(t, w.Nodes[0].Stop())
+		must(t, w.Start(t.Context()))
+	}
+}
+
+func TestAllEntriesLeaveHalfOfASmallServer(t *testing.T) {
+	t.Parallel()
+	w, s := own(t, servers.NATSOptions{JetStream: "max_file_store: 12GB"}), site.New(t)
+	s.Configure("databases:\n" + fmt.Sprintf(entry, "a", w.URL(), "") + fmt.Sprintf(entry, "b", w.URL(), "") + fmt.Sprintf(entry, "c", w.URL(), ""))
+	s.Do(0, "init")
+	for _, name := range strings.Fields("a b c") {
+		w.expectSize(name, gib, 2*gib)
 	}
 }
 
