@@ -15,6 +15,8 @@ const (
 	heldPauseMax = time.Second
 	// shutdownPatience is how long a walsender asks for replies before it counts as shutting down.
 	shutdownPatience = 2 * time.Second
+	// rareInterval is the time between two confirmations under *, if nothing needs them sooner.
+	rareInterval = time.Minute
 )
 
 // clearance decides what Feedback may tell Postgres. It asks Commits on a goroutine of its own.
@@ -35,6 +37,7 @@ type turn struct {
 	confirmable, confirmed event.LSN
 	asked                  bool // the walsender has requested a reply
 	mustSpeak              bool // an update is due, even if it confirms nothing
+	mayWait                bool // neither the next session nor the server's disk needs a confirmation now
 }
 
 // update returns the status update for a tick. If a confirmation needs a question, it begins that.
@@ -43,7 +46,12 @@ func (c *clearance) update(ctx context.Context, t turn) update {
 	keepsAsking := c.keepsAsking(t)
 	// If the list names walferry, a COMMIT before the confirmed LSN may still wait for it.
 	repeats := t.mustSpeak && list == NamesIt
-	if t.confirmable > t.confirmed || repeats {
+	// Under *, each confirmation may delay a COMMIT: see update.encode. A shutdown needs one, and asks for it.
+	waits := list == Wildcard && t.mayWait && !t.asked
+	if waits && c.cancel == nil {
+		c.commits.held = heldLSN{} // it would be a minute old when it is confirmed
+	}
+	if t.confirmable > t.confirmed && !waits || repeats {
 		// During a shutdown, the walsender asks for a reply only when all ordinary sessions have ended.
 		sessionsHaveEnded := t.asked && c.commits.shutdown.Load() != nil
 		if list == EmptyList || sessionsHaveEnded {

@@ -24,9 +24,12 @@ type Feedback struct {
 	Tick func(confirmed event.LSN)
 	// NextTick, if not nil, returns the channel of the next tick. By default there is one every 100 ms.
 	NextTick func() <-chan time.Time
+	// HasStore says that a checkpoint stands for the slot's position, so that confirmations may be rare under *.
+	HasStore bool
 
-	silent    atomic.Bool
-	confirmed event.LSN // by the last status update with a flush position
+	silent      atomic.Bool
+	confirmed   event.LSN // by the last status update with a flush position
+	confirmedAt time.Time
 }
 
 // Confirmed returns the last LSN that was confirmed to Postgres. Do not call it while Run runs.
@@ -106,7 +109,9 @@ func (f *Feedback) Run(ctx context.Context) error {
 		}
 		asked := f.Stream.asked.Swap(false)
 		mustSpeak := f.Stream.doubted.Swap(false) || asked || now.Sub(lastSent) >= due
-		u := clearance.update(ctx, turn{now: now, confirmable: f.Confirmable(), confirmed: f.Confirmed(), asked: asked, mustSpeak: mustSpeak})
+		u := clearance.update(ctx, turn{
+			now: now, confirmable: f.Confirmable(), confirmed: f.Confirmed(), asked: asked, mustSpeak: mustSpeak, mayWait: f.mayWait(now),
+		})
 		u.reply = quiet >= heartbeat
 		if u.confirms || mustSpeak {
 			if err := f.send(u, silence); err != nil {
@@ -116,6 +121,11 @@ func (f *Feedback) Run(ctx context.Context) error {
 		}
 		f.Tick(f.Confirmed())
 	}
+}
+
+func (f *Feedback) mayWait(now time.Time) bool {
+	slot := f.Stream.slot.Load()
+	return f.HasStore && now.Sub(f.confirmedAt) < rareInterval && slot != nil && !slot.KeepsMuch()
 }
 
 // Final sends the last status update, after Run has returned. It does nothing unless
@@ -149,6 +159,7 @@ func (f *Feedback) send(u update, timeout time.Duration) error {
 	err := f.Stream.send(u, timeout)
 	if err == nil && u.confirms {
 		f.confirmed = u.lsn
+		f.confirmedAt = time.Now()
 	}
 	return err
 }

@@ -35,7 +35,7 @@ type Slot struct {
 	Busy bool
 	// Synchronous is true if synchronous_standby_names has the walsender's application_name, so that each COMMIT may wait for Kafka.
 	Synchronous bool
-	// Standbys is what that list means for the walsender. With Wildcard, an open transaction delays confirmations: see Accept.
+	// Standbys is what that list means for the walsender. With Wildcard, confirmations are rare, and an open transaction delays them: see Accept.
 	Standbys StandbyList
 	// Snapshot is the result of pg_current_snapshot(), and SnapshotLSN is pg_current_wal_insert_lsn() read just afterwards. So every transaction
 	// visible in Snapshot committed before SnapshotLSN. Both are unset on a standby.
@@ -57,6 +57,12 @@ type Slot struct {
 
 // RestartLag returns how many bytes of WAL the server retains for the slot. It measures disk usage.
 func (s *Slot) RestartLag() int64 { return lag(s.ServerLSN, s.RestartLSN) }
+
+// KeepsMuch reports whether the slot keeps more WAL than rare confirmations may cost: 256 MiB, or a tenth of its limit.
+func (s *Slot) KeepsMuch() bool {
+	kept := s.RestartLag()
+	return kept > 256<<20 || s.KeepLimit >= 0 && kept > s.KeepLimit/10
+}
 
 // ConfirmedLag returns how many bytes of WAL lie after the slot's Position. It measures delivery lag.
 func (s *Slot) ConfirmedLag() int64 { return lag(s.ServerLSN, s.Position()) }

@@ -22,6 +22,7 @@ type update struct {
 // encode returns u as CopyData. A confirmation has two messages. The first has lsn as write, flush
 // and apply position. The second has no flush position, so that Postgres stops treating us as a
 // synchronous standby. Otherwise, under *, every COMMIT would wait for Kafka, even with a real standby.
+// Between the two, Postgres may ignore the reply of a real standby, and that COMMIT waits for its next one.
 func (u update) encode(now time.Time) []byte {
 	b := make([]byte, 0, 2*39)
 	if !u.confirms {

@@ -183,17 +183,44 @@ func TestUnderTheWildcardTheSlotAdvancesWhileTransactionsOverlap(t *testing.T) {
 		end := r.pg.OpenTransaction()
 		r.start()
 		var commits []walsender.Committed
-		for n := range 30 {
+		for n := range 75 {
 			commits = append(commits, r.commit(outboxRow(n)))
 			next := r.pg.OpenTransaction()
 			end()
 			end = next
 			sleep(time.Second)
 		}
-		if want := commits[25].EndLSN; r.pg.Confirmed() < want {
+		if want := commits[55].EndLSN; r.pg.Confirmed() < want {
 			t.Errorf("the slot is at %s, want %s at least", r.pg.Confirmed(), want)
 		}
 		r.finishAfter(0)
+	})
+}
+
+func TestUnderTheWildcardOnlyAStoreMakesConfirmationsRare(t *testing.T) {
+	eachDelivery(t, func(t *testing.T, r *rig) {
+		r.pg.SetStandbyNames("*")
+		r.start()
+
+		confirmed := map[string]bool{}
+		for n := range 100 {
+			r.commit(outboxRow(n))
+			sleep(3 * time.Second)
+			confirmed[r.pg.Confirmed().String()] = true
+			r.mustHaveVerdict(flow.Flowing, "")
+		}
+
+		least, most := 5, 6
+		if strings.HasSuffix(t.Name(), "without_a_store") {
+			least, most = 100, 100
+		}
+		if got := len(confirmed); got < least || got > most {
+			t.Errorf("got %d confirmations in five minutes, want %d to %d", got, least, most)
+		}
+		r.finishAfter(0)
+		if r.pg.Confirmed() != r.pg.WALEnd() {
+			t.Errorf("after the stop, the slot is at %s, want %s", r.pg.Confirmed(), r.pg.WALEnd())
+		}
 	})
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 // hasPassed reports whether the reader of a slot has delivered everything before lsn. Under the
-// wildcard in synchronous_standby_names, an open transaction delays the confirmation, so the
+// wildcard in synchronous_standby_names, the confirmation may come much later, so the
 // checkpoint takes its place in slot.
 func hasPassed(ctx context.Context, db database.DB, conn *pgx.Conn, slot *replication.Slot, lsn event.LSN) (bool, error) {
 	isConfirmed := replication.Reached(slot.ConfirmedFlush, lsn)

@@ -163,6 +163,7 @@ func (s *session) setUpConfirmations() {
 		Confirmable: s.checkpoints.confirmable,
 		Tick:        s.tick,
 		NextTick:    s.ticks.feedback.Next,
+		HasStore:    s.outlet.DB.Store != nil,
 	}
 }
 

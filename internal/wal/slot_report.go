@@ -65,7 +65,7 @@ func (p *slotReport) update(slot *replication.Slot, silent bool) {
 	// The walsender briefly waits even for a healthy standby. So that counts as
 	// an outage only if two polls in a row see it waiting, without progress.
 	waitsAgain := p.latest.WaitsForStandby && slot.WaitsForStandby
-	standbyIsDown := waitsAgain && p.latest.ConfirmedFlush == slot.ConfirmedFlush
+	standbyIsDown := waitsAgain && p.latest.Position() == slot.Position()
 	p.latest = *slot
 
 	var found holdUp

@@ -10,7 +10,7 @@
 //   - confirmed_flush_lsn stands still inside of a large transaction, while the checkpoint moves. Before its first event, nothing moves.
 //   - The checkpoint moves by hundreds of events, which a slow broker acknowledges in minutes. So Own.Partial counts too.
 //   - WAL without events may stay unconfirmed for 30 s: see checkpoint.Keeper. And flushed WAL may end inside of a record for 15 s.
-//   - With * in synchronous_standby_names, an open transaction holds confirmed_flush_lsn back. So use Slot.Position, after Slot.Accept.
+//   - With * in synchronous_standby_names, confirmed_flush_lsn moves rarely, and an open transaction holds it back. So use Slot.Position, after Slot.Accept.
 //   - Every role sees pid, application and transaction ID of each session, but the start of its transaction only with pg_read_all_stats.
 //
 // test/integration/commands/oncall has its drills.

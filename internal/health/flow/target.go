@@ -36,7 +36,7 @@ func (t Target) checkpoint(ctx context.Context) *checkpoint.Checkpoint {
 	return c
 }
 
-// AcceptCheckpoint lets the checkpoint stand in for a confirmation that an open transaction may delay.
+// AcceptCheckpoint lets the checkpoint stand in for a confirmation, which may come much later under the wildcard.
 func (t Target) AcceptCheckpoint(ctx context.Context, slot *replication.Slot) {
 	if slot.Standbys != replication.Wildcard {
 		return

@@ -61,6 +61,12 @@ func HeldBackBy(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) (*T
 	if len(open) == 0 || !open[0].MayBeOld() {
 		return nil, err
 	}
+
+	// Rare confirmations keep WAL too, so that WAL does not show that a transaction of unknown age is old.
+	mayBeRare := slot.Standbys == replication.Wildcard && slot.Position() > slot.ConfirmedFlush && !slot.KeepsMuch()
+	if mayBeRare && open[0].Grant != "" {
+		return nil, nil
+	}
 	return &open[0], nil
 }
 

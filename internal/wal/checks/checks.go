@@ -69,13 +69,18 @@ type settings struct {
 	synchronous string
 	maxWAL      int64 // max_wal_size in bytes
 	encoding    string
+
+	// commitsLocally is true if a COMMIT waits for no standby server by default. A setting of walferry's own role does not show that.
+	commitsLocally bool
 }
 
 func (c *checker) readSettings(ctx context.Context) error {
 	s := &c.settings
 	err := c.Conn.QueryRow(ctx, `select current_user::text, (select rolconnlimit from pg_catalog.pg_roles where rolname = current_user),
-		current_setting('synchronous_standby_names'), pg_size_bytes(current_setting('max_wal_size')), current_setting('server_encoding')`).
-		Scan(&s.role, &s.connections, &s.synchronous, &s.maxWAL, &s.encoding)
+		current_setting('synchronous_standby_names'), pg_size_bytes(current_setting('max_wal_size')), current_setting('server_encoding'),
+		(select setting in ('local', 'off') and source in ('configuration file', 'command line', 'global', 'database')
+			from pg_catalog.pg_settings where name = 'synchronous_commit')`).
+		Scan(&s.role, &s.connections, &s.synchronous, &s.maxWAL, &s.encoding, &s.commitsLocally)
 	if err != nil {
 		return fmt.Errorf("read the server's settings: %w", err)
 	}

@@ -14,8 +14,7 @@ import (
 
 const standbyNames = "synchronous_standby_names"
 
-// checkSynchronous checks whether synchronous_standby_names makes commits wait for walferry, or has
-// * and no standby server.
+// checkSynchronous checks whether synchronous_standby_names makes commits wait for walferry, or has *.
 func (c *checker) checkSynchronous(ctx context.Context) error {
 	names := c.settings.synchronous
 	application := cmp.Or(c.Config.RuntimeParams["application_name"], "walferry/"+c.DB.Database.Slot)
@@ -30,8 +29,8 @@ func (c *checker) checkSynchronous(ctx context.Context) error {
 	return nil
 }
 
-// checkWildcard fails unless a standby server is connected. A client of logical replication counts
-// as one only if the list names it.
+// checkWildcard fails if commits wait, because no standby server is connected. A client of logical
+// replication counts as one only if the list names it.
 func (c *checker) checkWildcard(ctx context.Context) error {
 	names := c.settings.synchronous
 	rows, _ := c.Conn.Query(ctx, `/* walferry:walsenders */ select r.application_name, a.datid is null
@@ -46,10 +45,20 @@ func (c *checker) checkWildcard(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("look for standby servers: %w", err)
 	}
-	if !hasStandby {
-		c.Add(finding.Failure, standbyNames, fmt.Sprintf("is %s, and no standby server is connected", names),
-			"commits and their events wait until one is: start it. Only if the server is meant to have none, empty the setting",
-			"ALTER SYSTEM SET "+standbyNames+" = '';", reload)
+
+	if hasStandby {
+		c.Add(finding.Note, standbyNames, fmt.Sprintf("is %s, and * matches walferry too", names),
+			"each confirmation of walferry can delay a commit for seconds, and any open transaction with an ID keeps WAL in the slot",
+			"name the standby servers instead of *")
+		return nil
 	}
+
+	status, harm := finding.Failure, "commits and their events wait until one is"
+	if c.settings.commitsLocally {
+		status, harm = finding.Warning, "commits of sessions that turn synchronous_commit on wait until one is"
+	}
+	c.Add(status, standbyNames, fmt.Sprintf("is %s, and no standby server is connected", names),
+		harm+": start it. Only if the server is meant to have none, empty the setting",
+		"ALTER SYSTEM SET "+standbyNames+" = '';", reload)
 	return nil
 }

@@ -26,6 +26,8 @@ var (
 	base  = flag.String("base", "da4b2144", "the commit to compare with")
 	pairs = flag.Int("pairs", 4, "how often each version is measured; with a backlog, four times as often")
 	rate  = flag.Int("rate", 1000, "events a second in the steady load")
+
+	writeFor = flag.Duration("write", 10*time.Minute, "how long TestCostOfConfirmations writes")
 )
 
 // figures are the results of one run, by their names.
@@ -169,4 +171,41 @@ func (c *cluster) cpuTime(p *site.Process) (total time.Duration) {
 		total += time.Duration(nanoseconds)
 	}
 	return total
+}
+
+// TestCostOfConfirmations counts the COMMITs that a confirmation delays, and the lines that it makes Postgres log.
+func TestCostOfConfirmations(t *testing.T) {
+	for version, binary := range map[string]string{"base": site.Release(t, *base), "today": site.Binary(t)} {
+		for _, names := range []string{"*", "ANY 1 (*)"} {
+			t.Run(version+"/"+names, func(t *testing.T) {
+				t.Parallel()
+				c := &cluster{primary: site.Postgres(t, servers.PostgresOptions{Settings: map[string]string{"fsync": "on", "autovacuum": "off"}})}
+				s := site.On(t, c.primary)
+				c.Deployment = &site.Deployment{Site: s, Source: site.WAL, Broker: brokers.Kafka(s)}
+				c.Binary = binary
+				c.SetUp()
+				c.edit("interval: 100ms", "")
+
+				// Postgres prefers the walsender that has connected first.
+				c.Run().AwaitState("streaming")
+				c.standby = c.addStandby("s1")
+				c.setNames(names)
+
+				conn := c.Connect()
+				var commits, slow int
+				for began := time.Now(); time.Since(began) < *writeFor; commits++ {
+					_, err := conn.Exec(t.Context(), "SELECT pg_log_standby_snapshot()")
+					c.Check(err)
+					sent := time.Now()
+					_, err = conn.Exec(t.Context(), insert("a1"))
+					c.Check(err)
+					if time.Since(sent) > time.Second {
+						slow++
+					}
+				}
+				t.Logf("%d of %d COMMITs have waited over a second; Postgres has logged %d lines about walferry as a standby",
+					slow, commits, strings.Count(c.primary.Log(), candidate))
+			})
+		}
+	}
 }
