@@ -14,6 +14,8 @@ import (
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
 )
 
+const ifEventIsSmall = ". If the event is small, the topic's limit is below Kafka's default: grant DESCRIBE_CONFIGS, so that walferry can read it"
+
 // Classify returns the class of an error about Kafka topics or records, and a hint for the operator. ok is false for errors that any Kafka client may
 // get, such as network and authorization errors.
 func Classify(err error) (class sink.Class, hint string, ok bool) {
@@ -40,10 +42,11 @@ func Classify(err error) (class sink.Class, hint string, ok bool) {
 		return "", "", false
 	}
 	switch {
-	case isAny(err, kerr.MessageTooLarge, kerr.RecordListTooLarge):
+	case errors.Is(err, kerr.RecordListTooLarge):
+		return sink.Poison, "raise segment.bytes of the topic to its max.message.bytes or above" + ifEventIsSmall, true
+	case errors.Is(err, kerr.MessageTooLarge):
 		return sink.Poison, "raise max.message.bytes of the topic to kafka.max_record or above, " +
-			"or lower kafka.max_record so that such events are found before they are sent. " +
-			"If the event is small, its batch was too large: walferry prevents that if it has DESCRIBE_CONFIGS on the topic", true
+			"or lower kafka.max_record so that such events are found before they are sent" + ifEventIsSmall, true
 	case isAny(err, kerr.InvalidRecord, kerr.InvalidTopicException):
 		return sink.Poison, "the brokers refuse this record: see the topic's configuration", true
 	case isAny(err, kerr.UnknownTopicOrPartition, kerr.UnknownTopicID, // the next session checks whether the topic was deleted

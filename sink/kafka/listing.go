@@ -90,7 +90,7 @@ func (k *Sink) listTopics(ctx context.Context) map[string]*topicFacts {
 func (k *Sink) describeListed(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
-	request, keys := kmsg.NewPtrDescribeConfigsRequest(), append(ageSettings(), "max.message.bytes", "cleanup.policy")
+	request, keys := kmsg.NewPtrDescribeConfigsRequest(), append(ageSettings(), "max.message.bytes", "segment.bytes", "cleanup.policy")
 	for name := range k.listing.topics {
 		request.Resources = append(request.Resources,
 			kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: name, ConfigNames: keys})

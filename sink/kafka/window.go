@@ -53,15 +53,22 @@ type window struct {
 	freed chan struct{} // only one goroutine at a time sends to a topic
 }
 
-// limitBatches keeps the batches of a topic within limit, which is 0 if it is unknown. A topic that takes every batch gets no window.
+// defaultLimit is Kafka's default of max.message.bytes. The default of kafka.max_record is below it.
+const defaultLimit = 1<<20 + 12
+
+// limitBatches keeps the batches of a topic within limit, or within defaultLimit if that is 0. A topic that takes every batch gets no window.
 func (k *Sink) limitBatches(name string, t *topic, limit int32) {
 	if k.topics[name] == nil {
 		t.window = nil // that of an earlier sink
 	}
 	t.trust.read(limit)
+
+	isKnown := limit > 0
+	if !isKnown {
+		limit = defaultLimit
+	}
 	switch {
-	case limit <= 0:
-	case k.cfg.Screen: // no larger record gets to the client
+	case k.cfg.Screen && isKnown: // no larger record gets to the client
 		k.batches.Store(name, limit)
 	case t.window != nil:
 		t.window.limit.Store(int64(limit))

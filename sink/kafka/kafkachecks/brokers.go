@@ -576,8 +576,12 @@ func (b *brokers) checkConfig(u use, config map[string]string) {
 		if retention >= 0 && retention < leastRetention.Milliseconds() && strings.Contains(policy, "delete") {
 			b.setConfig(finding.Warning, u, config, "retention.ms", "604800000", "events expire before a consumer reads them that is down for longer")
 		}
+		const tooLarge = "kafka.max_record allows larger events, and the brokers reject them: walferry would stop before one"
 		if largest < need {
-			b.setConfig(finding.Warning, u, config, "max.message.bytes", strconv.Itoa(need), "kafka.max_record allows larger events, and the brokers reject them: walferry would stop before one")
+			b.setConfig(finding.Warning, u, config, "max.message.bytes", strconv.Itoa(need), tooLarge)
+		}
+		if segment, _ := strconv.Atoi(config["segment.bytes"]); segment > 0 && segment < need {
+			b.setConfig(finding.Warning, u, config, "segment.bytes", strconv.Itoa(need), tooLarge)
 		}
 	}
 }

@@ -95,3 +95,49 @@ func TestOnlyTheEventAboveTheLimitIsPoison(t *testing.T) {
 		}
 	})
 }
+
+const highMaxRecord = "max_record: 5MiB, max_buffered: 20MiB"
+
+func TestAHighMaxRecordHaltsNoSmallEvent(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		configs  map[string]*string
+		isHidden bool
+		large    string // an event that the topic takes
+	}{
+		"hidden default": {nil, true, incompressible(1_000_000)},
+		"hidden high":    {map[string]*string{"max.message.bytes": new("6000000")}, true, incompressible(3_000_000)},
+		"small segments": {map[string]*string{"max.message.bytes": new("6000000"), "segment.bytes": new("1048576")}, false, incompressible(1_000_000)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachDelivery(t, func(t *testing.T, n tenant) {
+				n.configure(highMaxRecord + ", linger: 1s")
+				_, err := n.admin.CreateTopic(t.Context(), 1, 1, c.configs, n.topic)
+				n.Check(err)
+				if c.isHidden {
+					all := kadm.NewACLs().Topics(n.topic).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpAll).Allow("User:ANONYMOUS").AllowHosts()
+					_, err := n.admin.CreateACLs(t.Context(), all)
+					n.Check(err)
+					n.allowOnly(kadm.NewACLs().Topics(n.topic), kadm.OpWrite)
+				}
+
+				n.insert(1, 10_000, "repeat('x', 1000)")
+				n.insert(10_001, 10_001, c.large)
+				n.insert(10_002, 20_000, "repeat('x', 1000)")
+				n.runToEnd().Exit(0)
+				n.expectInOrder(20_000)
+			})
+		})
+	}
+}
+
+func TestAnEventAboveTheSegmentsIsPoison(t *testing.T) {
+	eachDelivery(t, func(t *testing.T, n tenant) {
+		n.configure(highMaxRecord)
+		_, err := n.admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": new("6000000"), "segment.bytes": new("1048576")}, n.topic)
+		n.Check(err)
+
+		n.insert(1, 1, incompressible(2_000_000))
+		n.Run().AwaitState("failed", "RECORD_LIST_TOO_LARGE", "raise segment.bytes")
+	})
+}
