@@ -63,6 +63,7 @@ func (im *importer) advices() []advice {
 		{"transforms.*.negate", "false", true, "walferry routes the rows of all listed tables, whatever the predicate says"},
 
 		{"*tracing.span.context.field", "", false, "to pass traces on, name the column in columns.tracecontext"},
+		{"*tracing.span.context.format", "properties|json", false, "columns.tracecontext reads a trace as Java properties or as JSON"},
 		{"*tracing.with.context.field.only", "", false, "walferry makes no spans; columns.tracecontext passes on the trace of a row"},
 		{
 			"errors.tolerance event.processing.failure.handling.mode", "none|fail", false,

@@ -37,6 +37,7 @@ type importer struct {
 	Result
 	server   bool
 	usesTLS  bool              // for Kafka
+	tolerant bool              // Debezium continues after an event that fails
 	settings map[string]string // by their names in a connector of Kafka Connect; those of the producer begin with producer.
 	names    map[string]string // for each setting that is not translated yet, its name in the file
 	worker   settings
@@ -83,6 +84,7 @@ func Import(in Input) (*Result, error) {
 	if im.YAML, err = root.text(); err != nil {
 		return nil, err
 	}
+	im.noteCleanUp()
 	im.rest()
 	if !im.server && im.worker == nil {
 		im.notef("the worker's compression, size of records, certificates and exactly-once are not imported: name its file with --worker")
@@ -215,6 +217,7 @@ func (im *importer) onPoison() (policy string) {
 		if slices.Contains(continues, strings.ToLower(im.settings[key])) {
 			im.take(key)
 			policy = config.DeadLetter
+			im.tolerant = true
 		}
 	}
 	return policy

@@ -25,10 +25,12 @@ func (im *importer) kafka(brokers string) (kafka section) {
 	brokers = im.expand("kafka.brokers", cmp.Or(brokers, own, "${KAFKA_BROKERS}"), "x:9092")
 	kafka.set("brokers", notInAddress.ReplaceAllString(brokers, ""))
 	kafka = append(kafka, yaml.MapItem{Key: "position_header", Value: ""})
-	if codec := im.value("producer.compression.type", "none"); codec != "none" {
+	codec := im.value("producer.compression.type", "none")
+	compresses := codec != "none" && codec != ""
+	if compresses {
 		kafka.set("compression", codec)
 	}
-	kafka = append(kafka, im.sizes()...)
+	kafka = append(kafka, im.sizes(compresses)...)
 	kafka.set("topics", im.topics())
 	protocol := strings.ToUpper(im.take("producer.security.protocol"))
 	if strings.Contains(protocol, "$") {
@@ -65,7 +67,7 @@ func (im *importer) delivery() string {
 }
 
 // sizes returns the limits with which walferry takes the records that the producer takes.
-func (im *importer) sizes() (sizes section) {
+func (im *importer) sizes(compresses bool) (sizes section) {
 	const (
 		key           = "producer.max.request.size"
 		ofProducer    = 1 << 20 // the default
@@ -81,6 +83,10 @@ func (im *importer) sizes() (sizes section) {
 	im.take(key)
 	if request == ofProducer {
 		return nil
+	}
+	if request > ofProducer && compresses && im.tolerant {
+		im.differsf("with on_poison: dead_letter, an event that fits its topic only when it is compressed becomes a dead letter: " +
+			"raise max.message.bytes of the topics to max.request.size, or remove on_poison")
 	}
 	record := (request - room) &^ (1<<10 - 1) // in whole KiB
 	if record > largest {

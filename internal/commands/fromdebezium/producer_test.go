@@ -34,6 +34,7 @@ func TestExactlyOnceFollowsTheWorker(t *testing.T) {
 
 func TestKnownValuesAreWritten(t *testing.T) {
 	const size, clean = "producer.override.max.request.size=", "|differences []|unused []"
+	const tolerant, lz4 = "errors.tolerance=all\n", "producer.override.compression.type=lz4\n"
 	const sasl = "producer.override.security.protocol=SASL_SSL\nproducer.override.sasl.mechanism="
 	const oauth = sasl + "OAUTHBEARER\nproducer.override.sasl.oauthbearer.token.endpoint.url=https://id/token\n" +
 		`producer.override.sasl.jaas.config=M required clientId="me" clientSecret="hunter2" scope="kafka" extension_pool="p";`
@@ -49,6 +50,14 @@ func TestKnownValuesAreWritten(t *testing.T) {
 		"transforms.o.tracing.span.context.field=span":  "tracecontext: span|if a table lacks that column" + clean,
 		"topic.creation.default.cleanup.policy=compact": "create: false",
 		"topic.creation.default.cleanup.policy=delete":  clean,
+
+		"transforms.o.tracing.span.context.format=json":                       clean,
+		"heartbeat.action.query=DELETE FROM outbox WHERE created < now() - 1": "add keep: 7d" + clean,
+
+		tolerant + lz4 + size + "10485760": "fits its topic only when it is compressed|raise max.message.bytes",
+		tolerant + lz4:                     clean,
+		tolerant + size + "10485760":       clean,
+		lz4 + size + "10485760":            clean,
 
 		sasl + "AWS_MSK_IAM": "mechanism: AWS_MSK_IAM" + clean,
 		sasl + "GSSAPI":      "set kafka.sasl yourself",

@@ -82,7 +82,15 @@ func (im *importer) excludesAll() bool {
 var (
 	housekeepingName = regexp.MustCompile(`(?i)\._*((debezium|dbz|cdc)_?)?(heartbeat|signal)s?(_table)?$`)
 	writtenTable     = regexp.MustCompile(`(?i)\b(?:insert\s+into|update)\s+([\w."]+)`)
+	deletesRows      = regexp.MustCompile(`(?i)\b(delete\s+from|truncate)\b`)
 )
+
+// noteCleanUp says what replaces a heartbeat that deletes old rows.
+func (im *importer) noteCleanUp() {
+	if deletesRows.MatchString(im.settings["heartbeat.action.query"]) {
+		im.notef("heartbeat.action.query deletes rows, and walferry does not run it: to delete old outbox rows, add keep: 7d to the database")
+	}
+}
 
 // isHousekeeping reports whether a table is listed only for Debezium's signals or heartbeats. Heartbeats may be written to an outbox too, so
 // the query alone does not tell. If the settings do not confirm what the name suggests, that is a difference.
