@@ -9,6 +9,9 @@ import (
 	"github.com/walferry/walferry/internal/bridge"
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
+	"github.com/walferry/walferry/internal/health/monitor"
+	"github.com/walferry/walferry/internal/instance"
+	"github.com/walferry/walferry/internal/state"
 	"github.com/walferry/walferry/internal/wiring"
 )
 
@@ -39,13 +42,16 @@ func checkedFile(ctx context.Context, cmd *command, cfg *config.Config, db confi
 		ctx = limited
 		log = io.Discard
 	}
-	check, err := database.CheckFile(ctx, cmd.openLogging(log, cfg, db), use.requires)
+	opened := cmd.openLogging(log, cfg, db)
+	check, err := database.CheckFile(ctx, opened, use.requires)
 	excused := mustCompare && wiring.LacksAccess(err) // the command may be the one that restores the role or its rights
 	if err != nil && !excused {
 		return nil, bridge.Explain(db.Name, err)
 	}
-	if use.delivers && check.Undeliverable != nil {
-		return nil, bridge.Explain(db.Name, check.Undeliverable)
+	if use.delivers {
+		if err := checkDelivery(ctx, opened, &check); err != nil {
+			return nil, bridge.Explain(db.Name, err)
+		}
 	}
 	warn := sayTo(textErr(cmd), db.Name)
 	for _, line := range check.Warnings() {
@@ -55,4 +61,26 @@ func checkedFile(ctx context.Context, cmd *command, cfg *config.Config, db confi
 		warn("warning: events that this command publishes go to the destination in this file, and then count as delivered")
 	}
 	return &check, nil
+}
+
+// checkDelivery fails if the file has another destination than an instance that leads, or that will continue after a pause or a halt.
+func checkDelivery(ctx context.Context, db database.DB, check *database.FileCheck) error {
+	if check.Undeliverable != nil || check.UndeliverableAtRest == nil || db.Store == nil {
+		return check.Undeliverable
+	}
+
+	values, instances, err := instance.Read(ctx, db)
+	if err != nil {
+		return err
+	}
+	isPaused := state.PauseOf(values, db.CheckpointKey()) != nil // the record of an instance lags
+	rests := func(i instance.Instance) bool { return isPaused || i.Status.State == monitor.Failed }
+	needsRepair := func(i instance.Instance) bool {
+		return i.Status.State == monitor.InGap || i.Status.State == monitor.SlotLost
+	}
+
+	if live := instances.Live(); live.Find(rests) != nil && live.Find(needsRepair) == nil {
+		return check.UndeliverableAtRest
+	}
+	return nil
 }

@@ -55,6 +55,8 @@ type FileCheck struct {
 	Elsewhere bool
 	// Undeliverable is not nil if Elsewhere is true, and that leader still leads. It refuses a command that records deliveries.
 	Undeliverable error
+	// UndeliverableAtRest takes the place of Undeliverable if the caller finds an instance that is paused or halted. It may be nil too.
+	UndeliverableAtRest error
 	// LikeLeader says that the file is known to publish to the same place as the last leader, and in the same way.
 	LikeLeader bool
 }
@@ -144,6 +146,7 @@ func compareFile(ctx context.Context, db DB, conn *pgx.Conn) FileCheck {
 	}
 	if check.Elsewhere {
 		check.Undeliverable = configchange.RefuseDelivery(file, found)
+		check.UndeliverableAtRest = configchange.RefuseDeliveryAtRest(file, found)
 	}
 	return check
 }

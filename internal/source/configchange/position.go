@@ -90,9 +90,22 @@ func RefuseDelivery(f File, d Deployment) error {
 	if !slices.ContainsFunc(d.Readers, leads) {
 		return nil
 	}
+	return f.refuseDelivery(d, "first restart walferry with this file")
+}
+
+// RefuseDeliveryAtRest is RefuseDelivery for an instance that is paused or halted, and so holds no source. With a lost slot it returns
+// nil, because that instance cannot continue before a repair.
+func RefuseDeliveryAtRest(f File, d Deployment) error {
+	if slot := d.slot(f.Slot); !f.Polls && (slot == nil || slot.Lost) {
+		return nil
+	}
+	return f.refuseDelivery(d, "first reload walferry with this file and resume it, or stop all instances")
+}
+
+func (f File) refuseDelivery(d Deployment, ifMoved string) error {
 	return Difference{
 		Reason: f.otherDestination(d.Recorded) + ": nothing was published, because the events would count as delivered without reaching the running walferry's destination",
-		Next:   "use the file of the running walferry. If the destination has moved, first restart walferry with this file",
+		Next:   "use the file of the running walferry. If the destination has moved, " + ifMoved,
 	}.Err()
 }
 

@@ -175,6 +175,62 @@ func TestNoDeliveryElsewhereWhileAnInstanceLeads(t *testing.T) {
 	})
 }
 
+func TestNoDeliveryElsewhereDuringAPauseOrAHalt(t *testing.T) {
+	each(t, "wal-webhook poll-webhook", func(d *site.Deployment) {
+		own, other := d.Broker, brokers.Webhook(d.Site)
+		d.Broker = other
+		d.Use()
+		file := edited(d)
+		d.Broker = own
+		expectRefused := func() {
+			d.T.Helper()
+			d.Do(1, "dlq retry"+file, "nothing was published", "resume it, or stop all instances")
+			d.Do(1, "repair --yes"+file, "nothing was published")
+			if got := len(other.Messages()); got != 0 {
+				d.T.Fatalf("the other destination has %d events, want none", got)
+			}
+		}
+
+		d.Use(site.Keys{Table: "on_poison: dead_letter", Sink: "max_record: 1KiB"})
+		bridge := d.Run()
+		d.Write("b1!")
+		d.AwaitDo(0, "dlq list", d.IDOf("b1!"))
+		d.Do(0, "pause")
+		expectRefused()
+		bridge.Stop()
+		d.Do(0, "resume --timeout 1ms")
+
+		d.Use(site.Keys{Sink: "max_record: 1KiB"})
+		bridge = d.Run()
+		d.Write("c1!")
+		bridge.AwaitState("failed")
+		d.AwaitDo(1, "status", "halted")
+		expectRefused()
+
+		// The destination has moved, and the hint is followed.
+		d.Do(0, "pause")
+		d.Broker = other
+		d.Use()
+		d.Do(0, "reload")
+		d.Do(0, "resume")
+		d.Expect("c1!")
+		d.Do(0, "dlq retry", "1 published")
+	})
+}
+
+func TestALostSlotIsRepairedElsewhereDuringAPause(t *testing.T) {
+	each(t, "wal-webhook", func(d *site.Deployment) {
+		d.Run().AwaitState("streaming")
+		d.Do(0, "pause")
+		d.Write("b1")
+		d.Exec("SELECT pg_drop_replication_slot($1)", d.Name)
+
+		d.Broker = brokers.Webhook(d.Site)
+		d.Use()
+		d.Do(0, "repair --dry-run", otherAddress, countAsDelivered)
+	})
+}
+
 func TestTheBrokerWithTheCheckpointIsNoOtherDestination(t *testing.T) {
 	each(t, "wal-kafka wal-nats poll-nats", func(d *site.Deployment) {
 		address := d.Broker.Address()
