@@ -339,6 +339,17 @@ func storageError(root, part Table, partition, foreign bool) error {
 	return unlogged(part, "partition %s of %s is unlogged", part, root)
 }
 
+// CheckLogged fails for an unlogged table, which Postgres does not add to a publication.
+func CheckLogged(ctx context.Context, conn *pgx.Conn, t Table) error {
+	var isUnlogged bool
+	err := conn.QueryRow(ctx, `/* walferry:logged */ select relpersistence = 'u' from pg_catalog.pg_class
+		where relname = $2 and relnamespace = (select oid from pg_catalog.pg_namespace where nspname = $1)`, t.Schema, t.Name).Scan(&isUnlogged)
+	if err != nil || !isUnlogged {
+		return err
+	}
+	return hint.Errorf(fmt.Sprintf("ALTER TABLE %s SET LOGGED; -- then run `walferry init` again", t), "table %s is unlogged: its rows are not in the WAL", t)
+}
+
 func unlogged(t Table, format string, args ...any) error {
 	return hint.Errorf(fmt.Sprintf("ALTER TABLE %s SET LOGGED; -- then start walferry: `walferry repair` publishes the rows that the table already has", t),
 		format+": its rows are not in the WAL", args...)

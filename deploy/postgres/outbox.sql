@@ -14,7 +14,7 @@ CREATE TABLE public.outbox (
 
 -- With Supabase or PostgREST, default privileges may open the table to web clients.
 DO $$ DECLARE web name; BEGIN
-    FOR web IN SELECT rolname FROM pg_roles WHERE rolname IN ('anon', 'authenticated', 'web_anon') LOOP
+    FOR web IN SELECT rolname FROM pg_roles WHERE rolname IN ('anon', 'anonymous', 'authenticated', 'web_anon') LOOP
         EXECUTE 'REVOKE ALL ON public.outbox FROM PUBLIC, ' || web;
     END LOOP;
 END $$;

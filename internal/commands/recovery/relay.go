@@ -25,10 +25,11 @@ func shapes(ctx context.Context, conn *pgx.Conn, queries ...table.Query) ([]*col
 // RelayAdvice points to the condition of a backfill if one of the tables seems to be read by a polling relay, and warns if that table's unsent
 // rows have no known order or no payload. Without such a table, it checks only the payloads of the first. db must have a table.
 func RelayAdvice(ctx context.Context, db database.DB, conn *pgx.Conn) (string, error) {
-	var queries []table.Query
-	for i := range db.Database.Outbox {
-		queries = append(queries, db.Query(i))
+	resolved, err := db.ResolveAll(ctx, conn) // a backfill sorts by the inferred order column
+	if err != nil {
+		return "", err
 	}
+	queries := resolved.Queries()
 	advice, q, err := firstRelayed(ctx, conn, queries)
 	if err != nil {
 		return "", err

@@ -3,6 +3,7 @@ package recovery
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"github.com/walferry/walferry/internal/audit"
 	"github.com/walferry/walferry/internal/broker"
@@ -222,7 +223,31 @@ func (s sender) locate(ctx context.Context, snapshot *table.Snapshot, queries []
 			}
 		}
 	}
-	return tables, nil
+
+	isKnown, err := knowsOrderBetween(ctx, snapshot, tables)
+	if err == nil && !isKnown {
+		caveatf("the order between the tables is not known, because they share no order column: " +
+			"if a key has rows in several of them, an updated row may follow later events of that key")
+	}
+	return tables, err
+}
+
+// knowsOrderBetween reports whether the rows of different tables can be sorted among each other as well as within each table.
+func knowsOrderBetween(ctx context.Context, snapshot *table.Snapshot, tables []table.Located) (bool, error) {
+	var withRows int
+	var queries []table.Query
+	for _, t := range tables {
+		queries = append(queries, t.Query)
+		if t.Rows > 0 {
+			withRows++
+		}
+	}
+
+	hasColumn := func(q table.Query) bool { return snapshot.Order(q) == table.ByColumn }
+	if withRows < 2 || !slices.ContainsFunc(queries, hasColumn) {
+		return true, nil
+	}
+	return snapshot.Comparable(ctx, queries)
 }
 
 // find compares the candidates with their topics. Unless it fails, the caller

@@ -16,6 +16,8 @@ import (
 	"github.com/walferry/walferry/internal/config"
 	"github.com/walferry/walferry/internal/database"
 	"github.com/walferry/walferry/internal/delivery/readers"
+	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/lib/match"
 	"github.com/walferry/walferry/internal/lib/pg"
 	"github.com/walferry/walferry/internal/lib/searchpath"
 	"github.com/walferry/walferry/internal/lib/webroles"
@@ -184,6 +186,9 @@ func (s *setup) publish(ctx context.Context, sql string, tables []replication.Ta
 // PUBLICATION. ifOwner is the hint for a role that owns the tables.
 func (s *setup) explainPublish(ctx context.Context, err error, tables []replication.Table, ifOwner string) error {
 	for _, t := range tables {
+		if unlogged := replication.CheckLogged(ctx, s.owner, t); match.Of[*hint.Error](unlogged) {
+			return unlogged
+		}
 		if owned, askErr := s.owns(ctx, t); askErr == nil && !owned {
 			return s.explain(err, "only the owner of "+t.String()+" can publish it: have the owner run what `walferry init --print` prints")
 		}

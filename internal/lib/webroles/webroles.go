@@ -1,4 +1,4 @@
-// Package webroles knows the roles with which Supabase and PostgREST serve HTTP clients.
+// Package webroles knows the roles with which Supabase, Neon and PostgREST serve HTTP clients.
 // Default privileges often give them each new table.
 package webroles
 
@@ -14,7 +14,7 @@ import (
 )
 
 // NamesSQL is an array of their names.
-const NamesSQL = `'{anon,authenticated,web_anon}'::pg_catalog.name[]`
+const NamesSQL = `'{anon,anonymous,authenticated,web_anon}'::pg_catalog.name[]`
 
 // RevokeSQL returns a block of PL/pgSQL that closes new tables of one schema to these roles. Their names are quoted.
 // If such a role exists, PUBLIC loses its rights too. Other roles keep theirs.

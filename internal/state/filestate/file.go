@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/walferry/walferry/internal/checkpoint"
+	"github.com/walferry/walferry/internal/config/input"
 	"github.com/walferry/walferry/internal/lib/match"
 )
 
@@ -30,10 +31,16 @@ func (f File) Read() (*checkpoint.Checkpoint, error) {
 	if f.IsEmpty() {
 		return nil, nil
 	}
-	value, err := os.ReadFile(string(f))
+	file, err := os.Open(string(f))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+
+	value, err := input.ReadAtMost(string(f), file, 16<<20, "16MiB")
 	if err != nil {
 		return nil, err
 	}

@@ -18,9 +18,10 @@ const openToSQL = `SELECT coalesce(string_agg(oid::regclass::text, ' ' ORDER BY 
 func TestNewTablesAreClosedToTheWeb(t *testing.T) {
 	t.Parallel()
 	pg := site.Postgres(t, servers.PostgresOptions{})
-	site.On(t, pg).Exec("CREATE ROLE anon; CREATE ROLE authenticated; CREATE ROLE service")
+	site.On(t, pg).Exec("CREATE ROLE anon; CREATE ROLE anonymous; CREATE ROLE authenticated; CREATE ROLE service")
 	for name, c := range map[string]struct{ source, grantees, revoked, readable string }{
 		"wal":    {"slot: $NAME, publication: p", "anon, authenticated", "anon, authenticated", "walferry_readers.tables"},
+		"neon":   {"slot: $NAME, publication: p", "anonymous, authenticated", "anonymous, authenticated", "walferry_readers.tables"},
 		"public": {"slot: $NAME, publication: p", "PUBLIC", "PUBLIC", "walferry_readers.tables"},
 		"poll":   {"source: poll", "authenticated", "authenticated", "walferry_poll.tables walferry_readers.tables"},
 	} {
@@ -41,7 +42,7 @@ func TestNewTablesAreClosedToTheWeb(t *testing.T) {
 				} else {
 					s.Do(0, "init", `revoked the default privileges of `+c.revoked+` on table "public"."outbox"`)
 				}
-				for _, role := range []string{"anon", "authenticated"} {
+				for _, role := range []string{"anon", "anonymous", "authenticated"} {
 					expect(role, "INSERT, UPDATE, DELETE, TRUNCATE, TRIGGER", "")
 					expect(role, "SELECT", c.readable)
 				}
