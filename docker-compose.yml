@@ -6,7 +6,9 @@
 # demo-consumer prints the events as they arrive; http://127.0.0.1:9400/metrics
 # counts them. The passwords are for this demo only, every port is bound to the
 # loopback, and the data lives as long as the containers: the slot in Postgres
-# and the records in Kafka belong together, so both go with `docker compose down`.
+# and the records in Kafka belong together, so remove them together:
+#
+#   docker compose --profile '*' down --volumes
 #
 # The profiles observe, nats and rabbitmq add to this: see docs/tutorial/demo.md.
 name: walferry
@@ -162,6 +164,7 @@ services:
     <<: *walferry
     profiles: [nats]
     command: [init, --no-backfill]
+    attach: false # its note on the other slot is for somebody who has renamed a deployment
     volumes:
       - ./deploy/compose/nats.yaml:/etc/walferry/walferry.yaml:ro
     environment:
@@ -238,6 +241,7 @@ services:
     <<: *walferry
     profiles: [rabbitmq]
     command: [init, --no-backfill]
+    attach: false # its note on the other slot is for somebody who has renamed a deployment
     volumes:
       - ./deploy/compose/rabbitmq.yaml:/etc/walferry/walferry.yaml:ro
       - rabbitmq-tls:/tls:ro

@@ -43,6 +43,7 @@ type composeService struct {
 	SecurityOpt     []string           `yaml:"security_opt"`
 	HealthCheck     *healthCheck
 	Restart         string
+	Attach          *bool
 	StopGracePeriod time.Duration         `yaml:"stop_grace_period"`
 	DependsOn       map[string]dependency `yaml:"depends_on"`
 }

@@ -1,6 +1,6 @@
 # walferry in the profile rabbitmq of docker-compose.yml.
 databases:
-  - name: shop
+  - name: shop-rabbitmq
     dsn: ${WALFERRY_DSN}
     slot: walferry_rabbitmq
     publication: walferry_rabbitmq
@@ -11,6 +11,7 @@ databases:
         topic: outbox.event.{aggregatetype}
         headers: {eventType: type}
         time_column: walferry_order
+        columns: {tracecontext: tracecontext}
     messages: # the shop writes some of its events with pg_logical_emit_message
       prefix: outbox
       topic: outbox.event.{aggregatetype}
