@@ -253,6 +253,7 @@ func (c *Consumer) forward(ctx context.Context, r *kgo.Record, v *engine.Verdict
 	if errors.Is(err, kerr.MessageTooLarge) && v.Topic == c.cfg.DeadLetters { // a retry needs the value
 		letter := c.letter(r, v)
 		letter.Value = nil
+		v.Omitted = true
 		letter.Headers = append(letter.Headers, kgo.RecordHeader{Key: subscribe.HeaderOmitted, Value: []byte("true")})
 		err = c.produce(ctx, letter)
 	}
@@ -374,7 +375,7 @@ func (c *Consumer) defaults(work context.Context) []kgo.Opt {
 		kgo.KeepControlRecords(),                 // see assignment.accept
 		kgo.KeepRetryableFetchErrors(),           // to notice a topic that was created again
 		kgo.FetchMaxWait(500 * time.Millisecond), // a partition that is resumed waits for the fetch of the others
-		kgo.ProducerBatchMaxBytes(64 << 20),      // so that the topic decides whether a forwarded record is too large
+		kgo.ProducerBatchMaxBytes(largestLetter), // so that the topic decides whether a forwarded record is too large
 		kgo.RebalanceTimeout(c.cfg.DrainTimeout + 30*time.Second),
 		kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(),

@@ -65,6 +65,7 @@ func (t *letterTopic) prepareEarly(ctx context.Context, log *engine.Journal) {
 		err := t.prepare(ctx)
 		switch {
 		case err == nil:
+			t.makeRoom(ctx)
 			return
 		case isTransient(err): // the watcher reports an outage
 			engine.Wait(ctx, checkLasts)
@@ -142,16 +143,20 @@ func (t *letterTopic) create(ctx context.Context, replicas int16) error {
 		safe := append(slices.Clone(keepAll), setting{"min.insync.replicas", "2"})
 		attempts = slices.Insert(attempts, 0, safe)
 	}
+	limits := t.readSizeLimits(ctx)
 	var err error
 	var settings []setting
 	for _, settings = range attempts {
-		err = t.createWith(ctx, replicas, settings)
+		err = t.createWithRoom(ctx, replicas, settings, limits)
 		if !refusesSetting(err) {
 			break
 		}
 	}
 	if err == nil || errors.Is(err, kerr.TopicAlreadyExists) {
 		return nil
+	}
+	if !refusesSetting(err) {
+		settings = append(slices.Clip(settings), limits.choices()[0])
 	}
 	command := fmt.Sprintf("kafka-topics.sh --bootstrap-server <broker> --create --topic %s --partitions 1 --replication-factor %d --config %s",
 		t.name, replicas, join(settings, " --config "))

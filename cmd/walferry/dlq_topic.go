@@ -27,7 +27,7 @@ func dlqListCommand(p *process) *command {
 		Short: "List the open dead letters of walferry or of consumers",
 		Long: "Print a line for each open dead letter: time, database or consumer group, origin, event id and reason. Keys and payloads are not shown.\n\n" +
 			"With TOPIC, list the dead letters that consumers have written with the Go package consume. TOPIC is their Config.DeadLetters: a Kafka " +
-			"topic, a JetStream subject or a RabbitMQ queue. If the file has several brokers, --database chooses one.",
+			"topic, a JetStream subject or a RabbitMQ queue. Replayed ones are left out. If the file has several brokers, --database chooses one.",
 		Example: "  walferry dlq list\n" +
 			"  walferry dlq list billing.dead-letters --json",
 		Args: optionalArg,
@@ -46,7 +46,11 @@ func dlqListCommand(p *process) *command {
 			if out.on {
 				return out.line(l)
 			}
-			_, err := io.WriteString(cmd.OutOrStdout(), quote.Sprintf("%s  %s  %s  id %q  %q\n", l.Time.Format(time.RFC3339), l.By, l.Origin, l.ID, l.Reason))
+			line := quote.Sprintf("%s  %s  %s  id %q  %q", l.Time.Format(time.RFC3339), l.By, l.Origin, l.ID, l.Reason)
+			if l.Omitted {
+				line += "  without its value: replay it before the original record expires"
+			}
+			_, err := io.WriteString(cmd.OutOrStdout(), line+"\n")
 			return err
 		}
 		var places []string
@@ -192,8 +196,8 @@ func dlqReplayCommand(p *process) *command {
 		}
 		ctx, stop := within(cmd, *timeout)
 		defer stop()
-		r, err := dlq.Replay(ctx, o, args[0], *group, func(origin string) {
-			printf(textErr(cmd), "not sent: the dead letter from %s\n", origin)
+		r, err := dlq.Replay(ctx, o, args[0], *group, func(l dlq.Letter) {
+			printf(textErr(cmd), "not sent: the dead letter from %s with id %q\n", l.Origin, l.ID)
 		})
 		if err == nil || r.Sent > 0 {
 			printf(textOut(cmd), "dead letters of group %s: %d sent to %s, %d replayed earlier\n", *group, r.Sent, letterPlace(o, r.Topic), r.Earlier)
@@ -205,7 +209,7 @@ func dlqReplayCommand(p *process) *command {
 		}
 		if err == nil && r.Expired > 0 {
 			err = fmt.Errorf("%d not sent, because the dead letter has no value and the broker has deleted the original record "+
-				"(hint: `walferry dlq list %s` shows their ids; write these events again)", r.Expired, quote.Word(args[0]))
+				"(hint: write the events with the ids above again; their dead letters are no longer listed)", r.Expired)
 		}
 		return withAdvice(o, err)
 	}

@@ -18,7 +18,9 @@
 //
 // The consumer checks the topic Config.DeadLetters when it starts, and before it writes there.
 //
-//   - It creates a missing topic with one partition, up to three replicas, and unlimited retention.
+//   - It creates a missing topic with one partition, up to three replicas, unlimited retention, and room for records of 64 MiB.
+//     If the cluster refuses that size, the topic gets the limit of the topics that the consumer reads.
+//   - If the topic only inherits a max.message.bytes below that of those topics, the consumer tries to raise it at its start.
 //   - If the topic only inherits a limit from the brokers, the consumer sets retention.ms=-1, retention.bytes=-1 or
 //     cleanup.policy=delete. What is set on the topic itself stays, so set retention.ms there if dead letters should expire.
 //   - If Kafka refuses that, a record that is given up keeps its place, and the error has the command to run. Other keys continue.
@@ -36,8 +38,8 @@
 //   - Dead letters are replayed in the order of their original partitions and offsets. Replay them before you add partitions to a topic or
 //     recreate it. Otherwise newer dead letters of a key may arrive first.
 //   - If a value was too large for its dead letter, the command reads the value from the original topic.
-//   - `walferry dlq list` still shows replayed dead letters. A replay adds a mark to their partition, so that no later one sends them
-//     again. Consumers of this module skip the marks. Other readers know them by the eventType walferry-replayed.
+//   - A replay adds a mark to the partition of the dead letters, so that no later one sends them again, and `walferry dlq list` leaves
+//     them out. Consumers of this module skip the marks. Other readers know them by the eventType walferry-replayed.
 //   - To replay all of them again, delete the consumer group GROUP.replay and the topic of that name. Then write a record with the key
 //     walferry-replayed:GROUP and the value 0 to each partition of the dead letters.
 //   - An interrupted replay continues where it has stopped, if the command may read the topic GROUP.replay.

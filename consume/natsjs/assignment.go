@@ -264,6 +264,7 @@ func (a *assignment) Forward(ctx context.Context, r *record, v *engine.Verdict) 
 	_, err := a.consumer.js.PublishMsg(ctx, letter)
 	if errors.Is(err, nats.ErrMaxPayload) || errorCode(err) == tooLarge {
 		letter.Data = nil
+		v.Omitted = true
 		letter.Header.Set(subscribe.HeaderOmitted, "true")
 		_, err = a.consumer.js.PublishMsg(ctx, letter)
 	}

@@ -39,7 +39,7 @@
 //
 // `walferry dlq replay` writes to the stream walferry_group_GROUP, and needs permission to publish to "__walferry.groups.GROUP.>". If that
 // stream is missing, the command creates it with the age and size limits of the dead-letter stream. If a value was too large for its dead
-// letter, the command reads the value from the original stream. `walferry dlq list` still shows replayed dead letters.
+// letter, the command reads the value from the original stream.
 package natsjs
 
 import (

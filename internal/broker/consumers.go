@@ -12,13 +12,13 @@ import (
 //
 // The main module must not import that package, so test/services checks that both sides agree.
 type Consumed interface {
-	// ListLetters visits the dead letters of all groups. deleted is the most letters that can have expired or been
+	// ListLetters visits the dead letters of all groups, except those that a replay has finished with. deleted is the most letters that can have expired or been
 	// purged there, or 0 if the broker cannot tell.
 	ListLetters(ctx context.Context, place string, visit func(Letter) error) (deleted int64, err error)
 	// ReplayLetters sends the dead letters of a group to where only that group reads them, those of a key in order. A letter counts as
-	// replayed only after the broker has stored its copy, so a replay that follows a failed one may send duplicates. expired gets the origin
-	// of each letter that Replayed.Expired counts.
-	ReplayLetters(ctx context.Context, place, group string, expired func(origin string)) (Replayed, error)
+	// replayed only after the broker has stored its copy, so a replay that follows a failed one may send duplicates. expired gets
+	// each letter that Replayed.Expired counts.
+	ReplayLetters(ctx context.Context, place, group string, expired func(Letter)) (Replayed, error)
 	// LetterPlace returns the broker's word for a place, such as "topic".
 	LetterPlace() string
 }
@@ -45,6 +45,8 @@ type Letter struct {
 	Origin string    // where the consumer first read it
 	ID     string    // the event's ID, empty if it has none
 	Reason string
+	// Omitted says that the value was too large, and is only in the original record.
+	Omitted bool
 }
 
 // Replayed is the result of a replay.

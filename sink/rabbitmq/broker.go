@@ -180,7 +180,7 @@ func (b Broker) ListLetters(ctx context.Context, queue string, visit func(broker
 }
 
 // ReplayLetters implements broker.Consumed. It moves the letters to the queue of the group, which has the group's name.
-func (b Broker) ReplayLetters(ctx context.Context, queue, group string, _ func(origin string)) (broker.Replayed, error) {
+func (b Broker) ReplayLetters(ctx context.Context, queue, group string, _ func(broker.Letter)) (broker.Replayed, error) {
 	result := broker.Replayed{Topic: group}
 	q, err := b.openLetters(ctx, queue)
 	if err != nil {

@@ -100,7 +100,7 @@ func TestRecordedReplayOfAConsumersLettersIsNotRepeated(t *testing.T) {
 			w.restoreTopic(consumerLetters, replaced(t, r, r.Prefix, w.prefix).Letters)
 
 			listed := w.ok(today, "dlq", "list", w.prefix+consumerLetters, "--json")
-			if got, want := texts(listed, ".id"), []string{"a1", "a3"}; !slices.Equal(got, want) {
+			if got, want := texts(listed, ".id"), []string{"a3"}; !slices.Equal(got, want) {
 				t.Errorf("got the dead letters %s, want %s", got, want)
 			}
 

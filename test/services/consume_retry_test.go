@@ -167,12 +167,12 @@ func TestReplayDeadLetters(t *testing.T) {
 	}))
 	defer m.stop(t)
 	eventually(t, "the consumer runs before its replay topic exists", func() bool { return len(m.Status()) > 0 })
-	if result, err := dlq.Replay(t.Context(), s.options(), cfg.DeadLetters, "other", func(string) {}); err == nil || result.Sent > 0 {
+	if result, err := dlq.Replay(t.Context(), s.options(), cfg.DeadLetters, "other", func(dlq.Letter) {}); err == nil || result.Sent > 0 {
 		t.Errorf("replay for another group: %+v, want an error", result)
 	}
 	for _, want := range []string{"{G.replay 5 0 1 0} [G/0@0]", "{G.replay 0 6 0 0} []"} {
 		var expired []string
-		result, err := dlq.Replay(t.Context(), s.options(), cfg.DeadLetters, s.name, func(origin string) { expired = append(expired, origin) })
+		result, err := dlq.Replay(t.Context(), s.options(), cfg.DeadLetters, s.name, func(l dlq.Letter) { expired = append(expired, l.Origin) })
 		if got := strings.ReplaceAll(fmt.Sprint(result, expired), s.name, "G"); err != nil || got != want {
 			t.Fatalf("replay: got %s, %v, want %s", got, err, want)
 		}

@@ -154,7 +154,7 @@ func TestStartOfReplayedLetters(t *testing.T) {
 	must(t, client.ProduceSync(t.Context(), large).FirstErr())
 	s.drain(cfg.Topics...)
 	m.stop(t)
-	_, err = dlq.Replay(t.Context(), s.options(), cfg.DeadLetters, s.name, func(string) {})
+	_, err = dlq.Replay(t.Context(), s.options(), cfg.DeadLetters, s.name, func(dlq.Letter) {})
 	must(t, err)
 	defer s.start(cfg, n.handle, atEnd).stop(t)
 	s.drain(s.name + ".replay")

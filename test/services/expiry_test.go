@@ -67,7 +67,7 @@ func TestDeletedDeadLettersAreReported(t *testing.T) {
 		s.replay(0, ": 3 sent")
 		s.await(3)
 		i.stop()
-		equal(s.t, "a note after a replay", hasNote(s.dlq(0, ": 3\n", list...)), false)
+		equal(s.t, "a note after a replay", hasNote(s.dlq(0, ": 0\n", list...)), false)
 
 		deleteLetters()
 		i = s.giveUp(2, 1)

@@ -21,7 +21,7 @@ import (
 	"github.com/walferry/walferry/consume/subscribe"
 )
 
-const keptForever = "cleanup.policy=delete retention.bytes=-1 retention.ms=-1"
+const keptForever = "cleanup.policy=delete max.message.bytes=67108864 retention.bytes=-1 retention.ms=-1"
 
 // ownSettings returns what is set on a topic itself.
 func (s *stream) ownSettings(topic string) string {
@@ -184,7 +184,10 @@ func TestKafkaDeadLettersDoNotExpire(t *testing.T) {
 		u.givesUp(u.name+".dead", "retention.ms=-1", u.login()...)
 	})
 	k.run(t, "a policy refuses another setting", func(u *tenant) {
-		u.givesUp(u.name+".fixed", "retention.bytes=-1 retention.ms=-1")
+		u.givesUp(u.name+".fixed", "max.message.bytes=67108864 retention.bytes=-1 retention.ms=-1")
+	})
+	k.run(t, "a policy refuses a large limit", func(u *tenant) {
+		u.givesUp(u.name+".capped", strings.Replace(keptForever, "67108864", "1052684", 1)) // 4 KiB above the topic of the events
 	})
 	k.run(t, "a policy refuses the new topic", func(u *tenant) {
 		u.allow(reader...)
@@ -241,7 +244,7 @@ func TestKafkaDeadLettersDoNotInheritCompaction(t *testing.T) {
 
 func TestKafkaDeadLettersHaveUpToThreeReplicas(t *testing.T) {
 	t.Parallel()
-	const safe = "cleanup.policy=delete min.insync.replicas=2 retention.bytes=-1 retention.ms=-1"
+	const safe = "cleanup.policy=delete max.message.bytes=67108864 min.insync.replicas=2 retention.bytes=-1 retention.ms=-1"
 	for brokers, settings := range map[int]string{1: keptForever, 2: keptForever, 3: safe, 5: safe} {
 		t.Run(fmt.Sprint(brokers), func(t *testing.T) {
 			t.Parallel()

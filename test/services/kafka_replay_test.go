@@ -56,7 +56,7 @@ func (s *stream) end(topic string) (sum int64) {
 // replays requires the counts of a replay.
 func (s *stream) replays(topic, group string, sent, earlier int) {
 	s.t.Helper()
-	result, err := dlq.Replay(s.t.Context(), s.options(), topic, group, func(string) {})
+	result, err := dlq.Replay(s.t.Context(), s.options(), topic, group, func(dlq.Letter) {})
 	must(s.t, err)
 	equal(s.t, "sent, earlier and deleted letters", fmt.Sprint(result.Sent, result.Earlier, result.Deleted), fmt.Sprint(sent, earlier, 0))
 }
@@ -86,9 +86,10 @@ func TestKafkaReplayOutlastsItsOffsets(t *testing.T) {
 	s.writeLetters(dead, s.name, 2, keys...)
 	s.replays(dead, s.name, 2, 20)
 	aWeekPasses()
+	equal(t, "listed letters of the other group", len(s.letters(dead)), 8)
 	s.replays(dead, other, 8, 0)
 	s.replays(dead, s.name, 0, 22)
-	equal(t, "listed letters", len(s.letters(dead)), 30)
+	equal(t, "listed letters", len(s.letters(dead)), 0)
 }
 
 // Another group reads the dead letters, for example to send alerts. Its handler gets no mark.
@@ -175,7 +176,8 @@ func TestKafkaReplayIsKilled(t *testing.T) {
 		must(t, replay.Cmd.Process.Kill())
 		replay.Wait()
 	}
-	result, err := dlq.Replay(t.Context(), s.options(), dead, s.name, func(string) {})
+	equal(t, "listed letters after the kills", len(s.letters(dead)), letters)
+	result, err := dlq.Replay(t.Context(), s.options(), dead, s.name, func(dlq.Letter) {})
 	must(t, err)
 	equal(t, "sent and earlier letters", result.Sent+result.Earlier, letters)
 	records := (&database{t: t}).records(copies)

@@ -113,6 +113,7 @@ func TestSubscribeListAndReplay(t *testing.T) {
 		s.replay(0, ": 50 sent")
 		s.await(50)
 		s.replay(0, ": 0 sent")
+		s.dlq(0, at.DeadLetters+": 1\n", "list", at.DeadLetters)
 		i.stop()
 		s.once(50)
 		s.dlq(0, ": 1 sent", "replay", at.DeadLetters, "--group", other.Group)
@@ -184,6 +185,7 @@ func TestJetStreamReplayRestoresValues(t *testing.T) {
 
 	j.publish("events.order", "2", value)
 	eventually(t, "another dead letter", func() bool { return len(j.deadLetters()) == 2 })
+	equal(t, "open letters without a value", strings.Count(s.dlq(0, ": 1\n", "list", s.address().DeadLetters), withoutValue), 1)
 	j.expire()
 	s.replay(1, "not sent: the dead letter from events.order@2")
 }

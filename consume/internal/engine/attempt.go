@@ -14,6 +14,8 @@ import (
 // Verdict is the decision that a failed record moves to a retry topic or to the dead letters.
 type Verdict struct {
 	Topic string
+	// Omitted is set by Forward if the dead letter had no room for the value.
+	Omitted bool
 
 	group    string
 	reason   error
@@ -148,6 +150,7 @@ func (e *Engine[R]) move(w *worker[R], it *Item[R], failures int, v *Verdict) {
 	at := source.Origin(it.Record)
 	err := e.notify(ctx, v)
 	if err == nil {
+		v.Omitted = false
 		err = source.Forward(ctx, it.Record, v)
 	}
 	if err == nil {
@@ -167,7 +170,11 @@ func (e *Engine[R]) move(w *worker[R], it *Item[R], failures int, v *Verdict) {
 		e.Log.Event(ctx, slog.LevelError, "consume: a record is retried in place, because it cannot move to its retry topic", About(at, v.attempts, err)...)
 		e.report(at, subscribe.Failed, err)
 	case dead:
-		e.Log.Event(ctx, slog.LevelError, "consume: a record became a dead letter", About(at, v.attempts, v.reason)...)
+		message := "consume: a record became a dead letter"
+		if v.Omitted {
+			message += " without its value, which is too large: replay it before the record expires"
+		}
+		e.Log.Event(ctx, slog.LevelError, message, About(at, v.attempts, v.reason)...)
 		e.report(at, subscribe.DeadLetter, v.reason)
 	default:
 		e.Log.Event(ctx, slog.LevelWarn, "consume: a record moved to a retry topic", append(About(at, v.attempts, v.reason), "retry_topic", v.Topic)...)

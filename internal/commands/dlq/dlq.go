@@ -20,18 +20,20 @@ type Letter struct {
 	Origin string    `json:"origin"` // where the consumer read it, or the table or prefix with the position in the WAL
 	ID     string    `json:"id"`     // the event's ID, empty if it has none
 	Reason string    `json:"reason"`
+
+	Omitted bool `json:"value_omitted,omitempty"` // the consumer's dead letter had no room for the value, so a replay needs the original record
 }
 
 // ErrNoConsumers reports a sink on which the package consume does not run.
 var ErrNoConsumers = errors.New("this reads the dead letters of the Go package consume, which needs Kafka, JetStream or RabbitMQ")
 
 // Replay sends a consumer group's dead letters from place back to that group. See broker.Consumed.
-func Replay(ctx context.Context, db database.DB, place, group string, expired func(origin string)) (broker.Replayed, error) {
+func Replay(ctx context.Context, db database.DB, place, group string, expired func(Letter)) (broker.Replayed, error) {
 	b, ok := db.Broker.(broker.Consumed)
 	if !ok {
 		return broker.Replayed{}, ErrNoConsumers
 	}
-	return b.ReplayLetters(ctx, place, group, expired)
+	return b.ReplayLetters(ctx, place, group, func(l broker.Letter) { expired(Letter(l)) })
 }
 
 // List visits the dead letters of consumers in a place, or the open ones of the bridge if place is empty. A Kafka topic may have both kinds, and
@@ -78,6 +80,6 @@ func ListOpen(ctx context.Context, letters state.Letters, visit func(Letter) err
 		if l.Reason == "" {
 			return nil
 		}
-		return visit(Letter{l.Time, l.Database, l.Where + " " + l.Position.String(), l.ID, l.Reason})
+		return visit(Letter{Time: l.Time, By: l.Database, Origin: l.Where + " " + l.Position.String(), ID: l.ID, Reason: l.Reason})
 	})
 }

@@ -33,16 +33,31 @@ type Cluster struct {
 // ErrNoTopic reports a topic of dead letters that does not exist.
 var ErrNoTopic = errors.New("name the topic that the consumer has in Config.DeadLetters")
 
-// List visits the consumers' dead letters in a topic, in the order of each partition.
+// List visits the consumers' dead letters in a topic that have no mark of a replay, in the order of each partition.
 func (c Cluster) List(ctx context.Context, topic string, visit func(broker.Letter) error) (deleted int64, err error) {
+	marked := marks{}
+	if _, err := c.read(ctx, topic, nil, marked.note); err != nil {
+		return 0, err
+	}
+
 	return c.read(ctx, topic, nil, func(r *kgo.Record) error {
-		if group := header(r, broker.LetterGroup); group != "" {
-			return visit(broker.Letter{
-				Time: r.Timestamp.UTC(), By: group, Origin: originOf(r).String(), ID: header(r, event.HeaderID), Reason: header(r, broker.LetterError),
-			})
+		group := header(r, broker.LetterGroup)
+		if group == "" || r.Offset < marked[group][r.Partition] {
+			return nil
 		}
-		return nil
+		return visit(describe(r))
 	})
+}
+
+func describe(letter *kgo.Record) broker.Letter {
+	return broker.Letter{
+		Time:    letter.Timestamp.UTC(),
+		By:      header(letter, broker.LetterGroup),
+		Origin:  originOf(letter).String(),
+		ID:      header(letter, event.HeaderID),
+		Reason:  header(letter, broker.LetterError),
+		Omitted: header(letter, broker.LetterOmitted) != "",
+	}
 }
 
 // read visits the committed records of a topic, up to its current end. Its fetches are small, because the topic may have a huge dead letter of a bridge.
@@ -96,12 +111,12 @@ const maxRecord = 64 << 20
 // other groups would get them again, and compaction would keep the old value of a key.
 //
 // Dead letters are sorted by their original offsets, because retry topics may have reordered them.
-// expired gets the origin of each letter that Replayed.Expired counts.
-func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(origin string)) (broker.Replayed, error) {
+// expired gets each letter that Replayed.Expired counts.
+func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(broker.Letter)) (broker.Replayed, error) {
 	result := broker.Replayed{Topic: group + ".replay"}
 	client, err := kafkaclient.NewClient(ctx, append(slices.Clone(c.Client),
 		kgo.ProducerLinger(0), kgo.ProducerBatchMaxBytes(int32(cmp.Or(c.MaxRequest, maxRecord))), kgo.RecordDeliveryTimeout(timeout),
-		kgo.RecordPartitioner(partitioner(topic)), kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.KeepControlRecords())...)
+		kgo.RecordPartitioner(partitioner(topic)))...)
 	if err != nil {
 		return result, err
 	}
@@ -145,7 +160,7 @@ func (c Cluster) Replay(ctx context.Context, topic, group string, expired func(o
 			return result, err
 		}
 	}
-	s := &sender{client: client, result: &result, expired: expired, keys: map[string]bool{}}
+	s := &sender{cluster: c, client: client, result: &result, expired: expired, keys: map[string]bool{}}
 	if err = letters.each(func(letter *kgo.Record) error { return s.send(ctx, letter) }); err == nil {
 		err = s.flush(ctx)
 	}
@@ -167,13 +182,15 @@ func (letters partitioner) ForTopic(topic string) kgo.TopicPartitioner {
 
 // readProgress reads the offsets, the marks and the copies.
 func (c Cluster) readProgress(ctx context.Context, client *kgo.Client, topic, group, replayer string) (*progress, error) {
-	p := &progress{topic: topic, group: group, replayer: replayer, marked: positions{}, done: positions{}, copied: map[string]bool{}}
+	p := &progress{topic: topic, group: group, replayer: replayer, done: positions{}, copied: map[string]bool{}}
 	if err := p.readOffsets(ctx, client); err != nil {
 		return nil, err
 	}
-	if _, err := c.read(ctx, topic, nil, p.noteMark); err != nil {
+	marked := marks{}
+	if _, err := c.read(ctx, topic, nil, marked.note); err != nil {
 		return nil, err
 	}
+	p.marked = marked[group]
 	for partition, before := range p.marked {
 		p.done[partition] = max(p.done[partition], before)
 	}

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -64,13 +65,20 @@ func (p *progress) readOffsets(ctx context.Context, client *kgo.Client) error {
 	return nil
 }
 
-func (p *progress) noteMark(r *kgo.Record) error {
-	isOurMark := string(r.Key) == markPrefix+p.group && header(r, broker.LetterGroup) == ""
-	if !isOurMark {
+// marks has the last marks of each group.
+type marks map[string]positions
+
+func (m marks) note(r *kgo.Record) error {
+	group, hasPrefix := strings.CutPrefix(string(r.Key), markPrefix)
+	if !hasPrefix || header(r, broker.LetterGroup) != "" {
 		return nil
 	}
+
 	if before, err := strconv.ParseInt(string(r.Value), 10, 64); err == nil {
-		p.marked[r.Partition] = min(before, r.Offset) // a mirror of the topic may have lower offsets
+		if m[group] == nil {
+			m[group] = positions{}
+		}
+		m[group][r.Partition] = min(before, r.Offset) // a mirror of the topic may have lower offsets
 	}
 	return nil
 }

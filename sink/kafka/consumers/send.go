@@ -2,11 +2,13 @@ package consumers
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -23,9 +25,10 @@ const (
 
 // sender writes dead letters to the replay topic, in rounds. A round has at most one letter of each key, so that none overtakes one that fails.
 type sender struct {
+	cluster Cluster
 	client  *kgo.Client
 	result  *broker.Replayed
-	expired func(origin string)
+	expired func(broker.Letter)
 
 	round  []*kgo.Record
 	keys   map[string]bool // of round
@@ -36,14 +39,14 @@ type sender struct {
 // send adds a letter to the round. If the letter has no value, send reads that from the original record.
 func (s *sender) send(ctx context.Context, letter *kgo.Record) error {
 	if header(letter, broker.LetterOmitted) != "" {
-		original, err := fetch(ctx, s.client, originOf(letter))
+		original, err := s.fetch(ctx, originOf(letter))
 		if err != nil {
 			return err
 		}
 		// If the topic was created again, the offset has another record.
 		if original == nil || !bytes.Equal(original.Key, letter.Key) || fmt.Sprint(original.Timestamp.UnixMilli()) != header(letter, broker.LetterTimestamp) {
 			s.result.Expired++
-			s.expired(originOf(letter).String())
+			s.expired(describe(letter))
 			return nil
 		}
 		letter.Value = bytes.Clone(original.Value) // the original holds a whole fetch in memory
@@ -116,15 +119,41 @@ func produceAll(ctx context.Context, client *kgo.Client, records []*kgo.Record) 
 	return errs
 }
 
+// mayExist reports whether the partition of an origin still has its offset.
+func (s *sender) mayExist(ctx context.Context, at origin) (bool, error) {
+	admin := kadm.NewClient(s.client)
+	var start, end kadm.ListedOffsets
+	err := kafkaclient.Retry(ctx, func() (err error) {
+		if start, err = admin.ListStartOffsets(ctx, at.topic); err == nil {
+			end, err = admin.ListEndOffsets(ctx, at.topic)
+		}
+		return cmp.Or(err, start.Error(), end.Error())
+	})
+	return start[at.topic][at.partition].Offset <= at.offset && at.offset < end[at.topic][at.partition].Offset, err
+}
+
 // fetch returns the record at an origin, or nil if retention or compaction has deleted it.
-func fetch(ctx context.Context, client *kgo.Client, from origin) (*kgo.Record, error) {
+func (s *sender) fetch(ctx context.Context, from origin) (*kgo.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if _, _, err := kafkaclient.FindTopic(ctx, client, from.topic); errors.Is(err, kerr.UnknownTopicOrPartition) {
+	if _, _, err := kafkaclient.FindTopic(ctx, s.client, from.topic); errors.Is(err, kerr.UnknownTopicOrPartition) {
 		return nil, nil
 	}
-	client.AddConsumePartitions(map[string]map[int32]kgo.Offset{from.topic: {from.partition: kgo.NewOffset().At(from.offset)}})
-	defer client.PurgeTopicsFromConsuming(from.topic)
+	switch mayExist, err := s.mayExist(ctx, from); {
+	case err != nil:
+		return nil, fmt.Errorf("look for the value of a dead letter from %s: %w", from, err)
+	case !mayExist:
+		return nil, nil
+	}
+
+	// Each value gets a client of its own, because one that has met a missing offset may not fetch again.
+	client, err := kafkaclient.NewClient(ctx, append(slices.Clone(s.cluster.Client),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{from.topic: {from.partition: kgo.NewOffset().At(from.offset)}}),
+		kgo.ConsumeResetOffset(kgo.NoResetOffset()), kgo.KeepControlRecords())...)
+	if err != nil {
+		return nil, err
+	}
+	defer client.Close()
 	for {
 		fetches := client.PollRecords(ctx, 1)
 		switch records, err := fetches.Records(), fetches.Err(); {

@@ -226,7 +226,7 @@ func (b Broker) ListLetters(ctx context.Context, topic string, visit func(broker
 }
 
 // ReplayLetters implements broker.Consumed.
-func (b Broker) ReplayLetters(ctx context.Context, topic, group string, expired func(origin string)) (broker.Replayed, error) {
+func (b Broker) ReplayLetters(ctx context.Context, topic, group string, expired func(broker.Letter)) (broker.Replayed, error) {
 	c, err := b.consumers(ctx)
 	if err != nil {
 		return broker.Replayed{}, err

@@ -38,11 +38,9 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/config"
-	"github.com/walferry/walferry/internal/event"
 	"github.com/walferry/walferry/internal/lib/finding"
 	"github.com/walferry/walferry/internal/lib/hint"
 	"github.com/walferry/walferry/internal/lib/wait"
-	"github.com/walferry/walferry/internal/route"
 	"github.com/walferry/walferry/sink"
 	"github.com/walferry/walferry/sink/window"
 )
@@ -490,31 +488,32 @@ func (b Broker) ListLetters(ctx context.Context, subject string, visit func(brok
 		return 0, err
 	}
 	defer l.Close()
-	var decoded route.Message
-	return l.deletedAfter(replayMark{}), l.each(ctx, func(m *Message) error {
-		decodeMessage(&decoded, m, false)
-		id, _ := decoded.Header(event.HeaderID)
-		return visit(broker.Letter{
-			Time: m.Time.UTC(), By: m.Header.Get(broker.LetterGroup), Origin: originOf(m), ID: string(id), Reason: m.Header.Get(broker.LetterError),
-		})
+
+	marks := map[string]replayMark{} // by group
+	return l.deletedAfter(replayMark{}), l.each(ctx, func(m *Message) (err error) {
+		group := m.Header.Get(broker.LetterGroup)
+		if _, isKnown := marks[group]; !isKnown {
+			if _, marks[group], err = l.lastMark(ctx, group); err != nil {
+				return err
+			}
+		}
+		if marks[group].covers(m) {
+			return nil
+		}
+		return visit(describeLetter(m))
 	})
 }
 
 // ReplayLetters implements broker.Consumed. It copies the letters to a stream of the group, and then adds a replayMark to that stream.
-func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expired func(origin string)) (broker.Replayed, error) {
-	name := escapeGroup(group)
-	prefix := "__walferry.groups." + name
-	result, marks := broker.Replayed{Topic: prefix + ".replay"}, prefix+".replayed."+subject
+func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expired func(broker.Letter)) (broker.Replayed, error) {
+	prefix := replaysOf(group)
+	result := broker.Replayed{Topic: prefix + ".replay"}
 	l, err := b.openLetters(ctx, subject)
 	if err != nil {
 		return result, err
 	}
 	defer l.Close()
-	target, err := l.streamOf(ctx, result.Topic)
-	if err != nil {
-		return result, err
-	}
-	done, err := l.lastMark(ctx, target, marks)
+	target, done, err := l.lastMark(ctx, group)
 	if err != nil {
 		return result, err
 	}
@@ -525,7 +524,7 @@ func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expire
 	err = l.each(ctx, func(m *Message) error {
 		switch {
 		case m.Header.Get(broker.LetterGroup) != group:
-		case m.Sequence <= done.Sequence && !m.Time.After(done.Time):
+		case done.covers(m):
 			result.Earlier++
 		default:
 			replays, _ := strconv.ParseUint(m.Header.Get(broker.LetterReplays), 10, 64)
@@ -538,7 +537,7 @@ func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expire
 	}
 	if err == nil && len(open) > 0 && target == nil {
 		_, err = l.Create(ctx, jetstream.StreamConfig{
-			Name: "walferry_group_" + name, Description: "Dead letters that walferry has replayed to a group", Subjects: []string{prefix + ".>"},
+			Name: "walferry_group_" + escapeGroup(group), Description: "Dead letters that walferry has replayed to a group", Subjects: []string{prefix + ".>"},
 			MaxAge: l.stream.Config.MaxAge, MaxBytes: l.stream.Config.MaxBytes,
 		})
 	}
@@ -553,7 +552,7 @@ func (b Broker) ReplayLetters(ctx context.Context, subject, group string, expire
 		}
 	}
 	mark, _ := json.Marshal(last) // cannot fail
-	if _, err := l.Put(ctx, marks, nil, mark); err != nil {
+	if _, err := l.Put(ctx, l.markSubject(group), nil, mark); err != nil {
 		return result, fmt.Errorf("all dead letters are sent, but the next replay will repeat them: %w", err)
 	}
 	return result, nil

@@ -14,12 +14,33 @@ import (
 
 	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/lib/hint"
+	"github.com/walferry/walferry/internal/route"
 )
 
 // replayMark names the last dead letter that a replay has sent. The time tells it from the messages of a stream that was created again.
 type replayMark struct {
 	Sequence uint64    `json:"sequence"`
 	Time     time.Time `json:"time"`
+}
+
+func (m replayMark) covers(letter *Message) bool {
+	return letter.Sequence <= m.Sequence && !letter.Time.After(m.Time)
+}
+
+// replaysOf returns what begins the subjects of a group's stream of replayed letters.
+func replaysOf(group string) string { return "__walferry.groups." + escapeGroup(group) }
+
+func describeLetter(letter *Message) broker.Letter {
+	var decoded route.Message
+	decodeMessage(&decoded, letter, false)
+	return broker.Letter{
+		Time:    letter.Time.UTC(),
+		By:      letter.Header.Get(broker.LetterGroup),
+		Origin:  originOf(letter),
+		ID:      string(decoded.ID()),
+		Reason:  letter.Header.Get(broker.LetterError),
+		Omitted: letter.Header.Get(broker.LetterOmitted) != "",
+	}
 }
 
 // escapeGroup returns a group's name as consume/natsjs has it in subjects.
@@ -78,20 +99,24 @@ func (l *letters) deletedAfter(mark replayMark) int64 {
 	return min(atStart+int64(state.NumDeleted), sinceMark)
 }
 
-// lastMark returns the zero value if nothing was replayed.
-func (l *letters) lastMark(ctx context.Context, stream *jetstream.StreamInfo, subject string) (mark replayMark, err error) {
-	if stream == nil {
-		return mark, nil
+func (l *letters) markSubject(group string) string {
+	return replaysOf(group) + ".replayed." + l.subject
+}
+
+// lastMark returns the stream of a group's replayed letters, and its last mark. Both are zero if nothing was replayed.
+func (l *letters) lastMark(ctx context.Context, group string) (stream *jetstream.StreamInfo, mark replayMark, err error) {
+	if stream, err = l.streamOf(ctx, replaysOf(group)+".replay"); stream == nil {
+		return nil, mark, err
 	}
-	m, err := l.Last(ctx, stream.Config.Name, subject)
+	m, err := l.Last(ctx, stream.Config.Name, l.markSubject(group))
 	if m != nil && json.Unmarshal(m.Data, &mark) != nil {
 		mark = replayMark{} // all letters are sent again
 	}
-	return mark, err
+	return stream, mark, err
 }
 
 // send copies a letter to result.Topic, and counts it.
-func (l *letters) send(ctx context.Context, sequence uint64, result *broker.Replayed, expired func(origin string)) error {
+func (l *letters) send(ctx context.Context, sequence uint64, result *broker.Replayed, expired func(broker.Letter)) error {
 	letter, err := l.get(ctx, l.stream.Config.Name, query{Sequence: sequence})
 	if err != nil {
 		return err
@@ -106,7 +131,7 @@ func (l *letters) send(ctx context.Context, sequence uint64, result *broker.Repl
 		}
 		if original == nil {
 			result.Expired++
-			expired(originOf(letter))
+			expired(describeLetter(letter))
 			return nil
 		}
 		letter.Data = original.Data

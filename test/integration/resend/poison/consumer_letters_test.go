@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/walferry/walferry/internal/broker"
 	"github.com/walferry/walferry/internal/testkit/world"
 	"github.com/walferry/walferry/sink/kafka/consumers"
 	"github.com/walferry/walferry/sink/kafka/kafkaclient"
@@ -125,7 +126,7 @@ func TestTheReplayOfConsumerLettersEndsWithABufferedLetter(t *testing.T) {
 		}))}}
 		ended := make(chan error, 1)
 		go func() {
-			_, err := cluster.Replay(ctx, topic, w.Prefix, func(string) {})
+			_, err := cluster.Replay(ctx, topic, w.Prefix, func(broker.Letter) {})
 			ended <- err
 		}()
 		select {

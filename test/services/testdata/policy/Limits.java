@@ -21,6 +21,9 @@ public class Limits implements CreateTopicPolicy, AlterConfigPolicy {
         if (topic.endsWith(".finite") && "-1".equals(configs.get("retention.ms"))) {
             throw new PolicyViolationException("nothing is kept for ever");
         }
+        if (topic.endsWith(".capped") && Integer.parseInt(configs.getOrDefault("max.message.bytes", "0")) > 8_000_000) {
+            throw new PolicyViolationException("max.message.bytes may be 8000000 at most");
+        }
         if (topic.endsWith(".fixed") && configs.containsKey("cleanup.policy")) {
             throw new PolicyViolationException("cleanup.policy is ours to choose");
         }
