@@ -164,6 +164,13 @@ func (r runner) runJob(ctx context.Context, j job) (result, error) {
 	began := time.Now()
 	ended := result{job: j, tally: report.finish(cmd.Run())}
 	ended.wall = time.Since(began)
+	if len(ended.failed) > 0 {
+		// A repeat would overwrite the log, and may not crash again.
+		kept := strings.TrimSuffix(logFile.Name(), ".log") + began.Format(".failed-20060102-150405.log")
+		if err := os.Rename(logFile.Name(), kept); err != nil {
+			return ended, err
+		}
+	}
 	if state := cmd.ProcessState; state != nil {
 		ended.cpu = state.UserTime() + state.SystemTime()
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -25,7 +26,7 @@ echo "-$*" >>calls
 
 // sample is a repository with a package for each way in which tests end.
 var sample = map[string]string{
-	"go.mod": "module " + module + "\n",
+	"go.mod": "module " + module + "\ngo 1.26\n",
 	"make":   fakeMake,
 	"good/a_test.go": testFile(
 		`func TestOne(t *testing.T) { t.Log("chatter"); t.Run("sub", func(*testing.T) {}) }`,
@@ -102,13 +103,45 @@ func TestTheLogHasAllOutput(t *testing.T) {
 	r := sampleRunner(t, &out)
 	_, err := runAll(t, r, part{Name: "sample", Runs: []run{{In: "bad"}}})
 	must(t, err)
-	log, err := os.ReadFile(filepath.Join(r.root, ".cache/logs/sample-bad.log"))
-	must(t, err)
-	if !strings.Contains(string(log), "chatter") || !strings.Contains(string(log), "reason-of-test") {
+	log := failedLog(t, r, "sample-bad")
+	if !strings.Contains(log, "chatter") || !strings.Contains(log, "reason-of-test") {
 		t.Errorf("want the output of both tests:\n%s", log)
 	}
 	if !regexp.MustCompile(`FAIL  sample: bad +\d+ s  CPU +\d+ s  1 passed, 1 failed`).MatchString(out.String()) {
 		t.Errorf("want the wall and CPU time of the folder:\n%s", &out)
+	}
+}
+
+// failedLog returns the log of the only failed run of a job.
+func failedLog(t *testing.T, r runner, job string) string {
+	t.Helper()
+	paths, err := filepath.Glob(filepath.Join(r.root, ".cache/logs", job+".failed-*.log"))
+	if err != nil || len(paths) != 1 {
+		t.Fatalf("got the logs %q and %v, want one", paths, err)
+	}
+	log, err := os.ReadFile(paths[0])
+	must(t, err)
+	return string(log)
+}
+
+func TestTheDumpOfACrashOutlastsARepeat(t *testing.T) {
+	t.Parallel()
+	const goroutines = 2000
+	var out strings.Builder
+	r := sampleRunner(t, &out)
+	source := filepath.Join(r.root, "crash/a_test.go")
+	crash := part{Name: "sample", Runs: []run{{In: "crash"}}}
+	for _, ending := range []string{"new(sync.Mutex).Unlock()", "_ = new(sync.Mutex)"} {
+		test := fmt.Sprintf("func TestCrash(t *testing.T) { for range %d { go bystander() }; %s }", goroutines, ending)
+		must(t, os.WriteFile(source, []byte(testFile(`import "sync"`, "//go:noinline\nfunc bystander() { select {} }", test)), 0o600))
+		_, err := runAll(t, r, crash)
+		must(t, err)
+	}
+
+	for name, text := range map[string]string{"screen": out.String(), "log": failedLog(t, r, "sample-crash")} {
+		if got := strings.Count(text, "crash.bystander()"); got != goroutines || !strings.Contains(text, "fatal error: ") {
+			t.Errorf("the %s has %d goroutines, want the fatal error and %d", name, got, goroutines)
+		}
 	}
 }
 
