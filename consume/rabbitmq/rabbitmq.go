@@ -44,6 +44,9 @@
 // with an empty queue, because RabbitMQ would otherwise change the order. For the same reason, do not change MaxRecords in a deploy that
 // removes a topic.
 //
+// An event that ends the process may use up no attempts while another instance runs that lacks its topic. If the restart takes over ten
+// seconds, that instance sets the event aside, and its count of crashes begins again. Stop that instance, or roll the deploy back.
+//
 // # Permissions
 //
 // The user of the group billing needs these permissions in the virtual host shop:
@@ -55,7 +58,7 @@
 // `walferry dlq replay` moves dead letters to the queue of the group, and fails if that queue is missing. The command needs the read
 // permission on the dead-letter queue, and the write permission on amq.default.
 //
-//   - `walferry dlq list` shows the time of the event. It no longer shows dead letters that were replayed.
+//   - `walferry dlq list` shows the time of the event.
 //   - One command at a time reads the queue, and holds up to 65,535 dead letters in memory. In a longer queue, a dead letter that has
 //     failed again may follow newer ones of its key.
 //   - Each read counts towards the delivery limit of a quorum queue, so dead letters that were read twice are replaced with copies. A dead

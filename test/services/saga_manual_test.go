@@ -103,6 +103,37 @@ func runPayment(ctx context.Context, pool *pgxpool.Pool, brokers ...string) erro
 	return consumer.Run(ctx)
 }
 
+// serve is the service's API, which calls placeOrder.
+func runOrders(ctx context.Context, pool *pgxpool.Pool, serve func(*saga.Coordinator[Order]), brokers ...string) error {
+	writer, err := outbox.New(outbox.Config{})
+	if err != nil {
+		return err
+	}
+	var router subscribe.Router
+	engine, err := saga.NewEngine(saga.Config{DB: pool, Outbox: writer, Router: &router})
+	if err != nil {
+		return err
+	}
+	purchase, err := definePurchase(engine)
+	if err != nil {
+		return err
+	}
+	if err := engine.Check(ctx); err != nil {
+		return err
+	}
+
+	cfg := subscribe.Config{Group: "orders", Topics: []string{"outbox.event.purchase"}, DeadLetters: "orders.dead-letters", Attempts: 10}
+	cfg.Timeout = 10 * time.Second
+	consumer, err := onkafka.New(cfg, router.Handle, kgo.SeedBrokers(brokers...))
+	if err != nil {
+		return err
+	}
+
+	go engine.Run(ctx) // without it, no step times out
+	go serve(purchase)
+	return consumer.Run(ctx)
+}
+
 func debit() saga.Participant[Order] {
 	change := func(set string) func(context.Context, pgx.Tx, Order) error {
 		return func(ctx context.Context, tx pgx.Tx, o Order) error {
@@ -314,6 +345,29 @@ func TestSagaServiceOfTheManual(t *testing.T) {
 	want, err := json.Marshal(json.RawMessage(messages[1]))
 	must(t, err)
 	equal(t, "the reply", string(db.records("outbox.event.purchase")[0].Value), string(want))
+}
+
+func TestSagaCoordinatorOfTheManual(t *testing.T) {
+	t.Parallel()
+	db := newDatabase(t, newest, "")
+	db.init("outbox: [{table: public.outbox, headers: {eventType: type}}]")
+	pool := db.newPool()
+	sagatest.New(t).Add(saga.Config{DB: pool, Outbox: newWriter(t, outbox.Config{})}, nil) // creates the tables
+	db.exec("CREATE TABLE orders (id text, state text)")
+	brokers, err := kafka()
+	must(t, err)
+
+	serve := func(purchase *saga.Coordinator[Order]) {
+		wantError(t, pgx.BeginFunc(t.Context(), pool, func(tx pgx.Tx) error { return placeOrder(t.Context(), tx, purchase, Order{ID: "43"}) }), nil)
+	}
+	var running sync.WaitGroup
+	running.Go(func() { wantError(t, runOrders(t.Context(), pool, serve, strings.Split(brokers, ",")...), nil) })
+	t.Cleanup(running.Wait)
+
+	// The second event is the notice of the timeout, which only Engine.Run writes.
+	eventually(t, "the first step has timed out", func() bool {
+		return db.query("SELECT coalesce(string_agg(aggregatetype, ' ' ORDER BY id), '') FROM outbox") == "inventory purchase"
+	})
 }
 
 // sagaManual returns the code blocks of a page in a language.
