@@ -439,11 +439,15 @@ func check(consumer string, ids ...string) error {
 // An event with a serial ID has a key such as 42#h9f6de0187d1c0b0e, from InboxKey of the package consume/event.
 // It is stored as two rows: that key, and the bare ID, which programs look for that know only IDs.
 // A bare ID without such a key was stored by one of those programs, and stands for every event with that ID.
+//
+// The key of a tenant's event continues with #w and the hash without its table. That part is not stored. It names the
+// row which the event has if it was handled before walferry named its table.
 
 // The keys of one ID sort between ID#h and ID#i. Letters keep that true in collations that ignore punctuation.
 const (
 	hashMark    = "#h"
 	afterHashes = "#i"
+	withoutMark = "#w"
 	hashLength  = len(hashMark) + 16
 	// serialKey is for both Go and Postgres.
 	serialKey = "^-?[0-9]+" + hashMark + "[0-9a-f]{16}$"
@@ -453,12 +457,27 @@ var isSerialKey = regexp.MustCompile(serialKey).MatchString
 
 // entry is an event as the inbox sees it.
 type entry struct {
-	id    string // as it was sent, without a hash
-	key   string // the row with the hash; empty if there is none
-	fresh bool
+	id           string // as it was sent, without a hash
+	key          string // the row with the hash; empty if there is none
+	withoutTable string // the key of the same event without its table; empty if it names none
+	fresh        bool
 }
 
 func newEntry(text string) entry {
+	at := len(text) - hashLength
+	if at < 1 || !strings.HasPrefix(text[at:], withoutMark) {
+		return entryOfKey(text)
+	}
+
+	e := entryOfKey(text[:at])
+	e.withoutTable = bare(e.id) + hashMark + text[at+len(withoutMark):]
+	if e.key == "" || !isSerialKey(e.withoutTable) {
+		return entry{id: text}
+	}
+	return e
+}
+
+func entryOfKey(text string) entry {
 	at := len(text) - hashLength
 	if at < 1 || !strings.HasPrefix(text[at:], hashMark) {
 		return entry{id: text}
@@ -479,16 +498,21 @@ func (b Inbox) rememberKeys(s session, consumer string, entries []entry) error {
 		return nil
 	}
 	newIDs, hasNewID := map[string]bool{}, map[string]bool{}
+	withoutTables := map[string]string{}
 	for _, e := range entries {
-		if e.key == "" {
+		_, repeatsEarlierEntry := hasNewID[e.withoutTable]
+		if e.key == "" || repeatsEarlierEntry {
 			continue
+		}
+		if e.withoutTable != "" {
+			withoutTables[e.key] = e.withoutTable
 		}
 		// Of the entries that share a new ID, only the first is fresh so far.
 		id := bare(e.id)
 		newIDs[id] = newIDs[id] || e.fresh
 		hasNewID[e.key] = newIDs[id]
 	}
-	stored, err := b.insertKeys(s, consumer, hasNewID)
+	stored, err := b.insertKeys(s, consumer, hasNewID, withoutTables)
 	if err != nil {
 		return err
 	}
@@ -510,21 +534,32 @@ func (b Inbox) rememberKeys(s session, consumer string, entries []entry) error {
 }
 
 // insertKeys inserts the keys whose ID is new, has another key or has just expired, and returns those that were missing.
-// For a new ID it reads nothing, so serializable transactions with neighbouring IDs do not conflict.
-func (b Inbox) insertKeys(s session, consumer string, hasNewID map[string]bool) (stored map[string]bool, err error) {
+// It leaves out a key whose entry in withoutTables is stored. For any other key with a new ID it reads nothing, so
+// serializable transactions with neighbouring IDs do not conflict.
+func (b Inbox) insertKeys(s session, consumer string, hasNewID map[string]bool, withoutTables map[string]string) (stored map[string]bool, err error) {
 	text, err := json.Marshal(hasNewID)
 	if err != nil {
 		return nil, err
 	}
+	args, unlessHandled := []any{consumer, string(text)}, ""
+	if len(withoutTables) > 0 {
+		if text, err = json.Marshal(withoutTables); err != nil {
+			return nil, err
+		}
+		args = append(args, string(text))
+		unlessHandled = ` AND key NOT IN (SELECT named.key FROM json_each_text($3::text::json) named
+			WHERE (SELECT true FROM ` + b.name() + ` earlier WHERE earlier.consumer = $1::text AND earlier.id = named.value))`
+	}
+
 	err = s.query(`WITH stored AS (
 			INSERT INTO `+b.name()+` (consumer, id)
 			SELECT $1::text, key FROM json_each_text($2::text::json), split_part(key, '#', 1) AS serial
-			WHERE value::bool OR (SELECT true FROM `+b.name()+` other WHERE other.consumer = $1::text
+			WHERE (value::bool OR (SELECT true FROM `+b.name()+` other WHERE other.consumer = $1::text
 				AND other.id > serial || '`+hashMark+`' AND other.id < serial || '`+afterHashes+`'
 				AND split_part(other.id::text COLLATE "C", '#', 1) = serial ORDER BY other.id LIMIT 1)
-				OR (SELECT true FROM `+b.name()+` bare WHERE bare.consumer = $1::text AND bare.id = serial) IS NULL
+				OR (SELECT true FROM `+b.name()+` bare WHERE bare.consumer = $1::text AND bare.id = serial) IS NULL)`+unlessHandled+`
 			ORDER BY key`+onConflict+` RETURNING id)
-		SELECT coalesce(json_object_agg(id, true), '{}')::text FROM stored`, consumer, string(text)).Scan(&text)
+		SELECT coalesce(json_object_agg(id, true), '{}')::text FROM stored`, args...).Scan(&text)
 	const tooLong, noOperator = "22001", "42883"
 	if state := sqlState(err); state == tooLong || state == noOperator {
 		// Without the SQLSTATE, because the table is to blame and not the event.

@@ -335,8 +335,10 @@ func (e *Event) converted(s schema, value []byte) error {
 // hash of the key, the type and the data, as in 42#h9f6de0187d1c0b0e. The topic, the time and other headers are left
 // out, so a repair, a replay and a retried dead letter have the key of the original.
 //
-// Events that agree in all four parts have the same key, even if they come from two tables. A claim check that is
-// not resolved has the name of its table in place of the data.
+// Tenants' events may agree in all four parts, so walferry gives them the header walferry-table. The hash covers that too.
+// It is followed by #w and the hash without the header, by which an inbox finds an event that it has stored without it.
+//
+// A claim check that is not resolved has the name of its table in place of the data.
 func (e Event) InboxKey() string {
 	return inboxKey(cmp.Or(e.RawID, e.ID), func() Event { return e })
 }
@@ -347,7 +349,7 @@ func (m Message) InboxKey() string {
 	return inboxKey(m.Headers["id"], func() Event {
 		e, err := Read(m)
 		if err != nil {
-			return Event{Key: m.Key, Data: m.Value}
+			return Event{Key: m.Key, Data: m.Value, Headers: m.Headers}
 		}
 		return e
 	})

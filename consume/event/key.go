@@ -6,6 +6,9 @@ import (
 	"strings"
 )
 
+// headerTable names the entry and the table of a tenant's event with a serial ID.
+const headerTable = "walferry-table"
+
 // inboxKey calls read only for a serial ID. Inboxes store the result, so its form must never change.
 func inboxKey(rawID string, read func() Event) string {
 	id := string(scalar([]byte(rawID), true))
@@ -19,11 +22,20 @@ func inboxKey(rawID string, read func() Event) string {
 	if e.ClaimCheck != nil {
 		e.Data = []byte(e.ClaimCheck.Schema + "." + e.ClaimCheck.Table)
 	}
+
+	withoutTable := contentHash("", e)
+	if table := e.Headers[headerTable]; table != "" {
+		return fmt.Sprintf("%s#h%x#w%x", rawID, contentHash(table+"\x00", e), withoutTable)
+	}
+	return fmt.Sprintf("%s#h%x", rawID, withoutTable)
+}
+
+// contentHash has 64 bits. That is enough, because only events with the same ID are compared.
+func contentHash(prefix string, e Event) []byte {
 	hash := sha256.New()
-	hash.Write(fmt.Appendf(nil, "%s\x00%s\x00", e.Key, e.Type))
+	hash.Write(fmt.Appendf(nil, "%s%s\x00%s\x00", prefix, e.Key, e.Type))
 	hash.Write(e.Data)
-	// 64 bits are enough, because only events with the same ID are compared.
-	return fmt.Sprintf("%s#h%x", rawID, hash.Sum(nil)[:8])
+	return hash.Sum(nil)[:8]
 }
 
 func isWholeNumber(id string) bool {

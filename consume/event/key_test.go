@@ -31,6 +31,18 @@ func TestInboxKey(t *testing.T) {
 	}
 }
 
+// The first hash is that of: printf 'shop/acme.outbox\0%s\0OrderPlaced\0{"total": 1}' 42 | sha256sum
+func TestInboxKeyOfATenant(t *testing.T) {
+	headers := map[string]string{"id": "7", "eventType": "OrderPlaced", "walferry-table": "shop/acme.outbox"}
+	m := Message{Key: []byte("42"), Value: []byte(`{"total": 1}`), Headers: headers}
+	const want = "7#hc172213a1820958e#w9f6de0187d1c0b0e"
+
+	e, err := Read(m)
+	if err != nil || m.InboxKey() != want || e.InboxKey() != want {
+		t.Errorf("got %q and %q, %v; want %q", m.InboxKey(), e.InboxKey(), err, want)
+	}
+}
+
 func TestInboxKeysDiffer(t *testing.T) {
 	message := func(key, value string, headers ...string) Message {
 		m := Message{Key: []byte(key), Value: []byte(value), Headers: map[string]string{"id": "7"}}

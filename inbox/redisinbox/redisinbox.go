@@ -124,16 +124,19 @@ func bare(id string) string {
 }
 
 // serialKey matches what InboxKey of the package consume/event returns for a serial ID, which may be wrapped.
-var serialKey = regexp.MustCompile(`^(-?[0-9]+|["{].*)(#h[0-9a-f]{16})$`)
+var serialKey = regexp.MustCompile(`^(-?[0-9]+|["{].*)(#h[0-9a-f]{16})(?:#w([0-9a-f]{16}))?$`)
 
 // namesOf returns the name under which an event is claimed, and then those under which it may have been stored:
-// without the hash of a serial ID, and wrapped.
+// with a hash that does not cover its table, without the hash of a serial ID, and wrapped.
 func namesOf(id string) []string {
-	hash := ""
+	var hash, withoutTable string
 	if parts := serialKey.FindStringSubmatch(id); parts != nil {
 		id, hash = parts[1], parts[2]
+		if parts[3] != "" {
+			withoutTable = "#h" + parts[3]
+		}
 	}
-	return slices.Compact([]string{bare(id) + hash, bare(id), id})
+	return slices.Compact([]string{bare(id) + hash, bare(id) + withoutTable, bare(id), id})
 }
 
 // Claim is the exclusive right to handle one event, until the lease ends.

@@ -111,6 +111,12 @@ func TestSerialIDs(t *testing.T) {
 		{"2" + order, false},
 		{`"2"` + order, false},
 		{`"3"` + order, false},
+
+		// Tenants: the first event was stored without its table.
+		{"1#h1111111111111111#w" + order[2:], false},
+		{"4#h1111111111111111#w" + order[2:], true},
+		{"4#h2222222222222222#w" + order[2:], true},
+		{"4#h1111111111111111#w" + order[2:], false},
 	} {
 		fresh, err := redisinbox.Inbox{Client: client}.Handle(t.Context(), t.Name(), c.id, func(context.Context) error { return nil })
 		if err != nil || fresh != c.fresh {

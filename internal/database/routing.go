@@ -112,6 +112,11 @@ func (o Settings) routeConfig(catalog debezium.Catalog) route.Config {
 		_, source := o.columnsAndRoute(r, catalog)
 		cfg.Sources = append(cfg.Sources, source)
 	}
+
+	for i, t := range slices.Concat(o.Database.Outbox, o.Database.Patterns) {
+		cfg.Sources[i].NamesTable = config.IsTenantTable(o.Entries, &o.Database, t.Table)
+		cfg.Sources[i].SharesTopics = o.Database.SharesTopics(&t)
+	}
 	return cfg
 }
 

@@ -1,6 +1,7 @@
 package delivery
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"math"
@@ -41,16 +42,47 @@ type Namer struct {
 	sources  []*config.Routing
 	routes   []route.Source
 	volatile map[string]volatileParts // by topic
+
+	// tables has the result of Table for each value of event.HeaderTable that the database has now.
+	tables map[string]uint16
+	// elsewhere has the names of the file's entries for other databases.
+	elsewhere map[string]bool
 }
 
 // NewNamer returns the Namer for the events of a database. It is not safe for concurrent use.
 func NewNamer(db database.DB) *Namer {
-	return &Namer{
-		database: db.Database.Name,
-		sources:  db.Database.Sources(),
-		routes:   db.RouteConfig().Sources,
-		volatile: map[string]volatileParts{},
+	n := &Namer{
+		database:  db.Database.Name,
+		sources:   db.Database.Sources(),
+		routes:    db.RouteConfig().Sources,
+		volatile:  map[string]volatileParts{},
+		tables:    map[string]uint16{},
+		elsewhere: map[string]bool{},
 	}
+	for i, t := range db.Database.Outbox {
+		n.tables[n.database+"/"+t.Table] = TableOfSource(i)
+	}
+
+	for _, entry := range db.Entries {
+		n.elsewhere[entry.Name] = entry.Name != n.database
+	}
+	for _, entry := range db.Neighbours() {
+		delete(n.elsewhere, entry.Name)
+	}
+	return n
+}
+
+// AnyTable is the Table of a record that may be from any table.
+const AnyTable = 0
+
+// TableOfSource returns the Table of the records that name an entry of Database.Outbox.
+func TableOfSource(source int) uint16 { return uint16(source + 1) }
+
+// Table tells which of several tables with the same event a record is from. It is AnyTable unless the record
+// names a table that the database has, because that table may have been renamed.
+func (n *Namer) Table(m *route.Message) uint16 {
+	name, _ := m.Header(event.HeaderTable)
+	return n.tables[string(name)]
 }
 
 // Identity returns what a row's message and each of its records have in common.
@@ -66,7 +98,9 @@ func Named(m *route.Message) Digest { return DigestOf([]byte(m.Topic), m.Key, m.
 func (n *Namer) Ours(m *route.Message) bool {
 	_, hasID := m.Header(event.HeaderID)
 	database, named := m.Header(event.HeaderDatabase)
-	return hasID && (!named || string(database) == n.database)
+	table, _ := m.Header(event.HeaderTable)
+	entry, _, _ := bytes.Cut(table, []byte("/"))
+	return hasID && (!named || string(database) == n.database) && !n.elsewhere[string(entry)]
 }
 
 // Value returns the part of a message's value that its row determines.

@@ -15,6 +15,8 @@ const (
 	HeaderClaimCheck = "walferry-claim-check"
 	// HeaderDatabase names the header of a claim check that says which database has the row, by its name in walferry's configuration.
 	HeaderDatabase = "walferry-database"
+	// HeaderTable names the header that tells the tenants' events with serial IDs apart. Its value is ENTRY/SCHEMA.TABLE. Inboxes store a hash of it.
+	HeaderTable = "walferry-table"
 )
 
 // ClaimCheck refers to the outbox row of an event whose payload is too large for a Kafka record. The consumer reads the payload from that row.

@@ -24,7 +24,7 @@ type Config struct {
 	Headers        []Header // appended to each message's own headers
 	MaxRecord      int      // maximum total size of a message's key, value and header values, in bytes
 	Reserved       []string // topics that no event may go to
-	Database       string   // if not empty, claim checks have it in event.HeaderDatabase
+	Database       string   // if not empty, claim checks have it in event.HeaderDatabase; it is also the entry in event.HeaderTable
 	OtherBroker    bool     // the reasons of poison do not name Kafka
 	// IllegalTopic says why the broker does not allow a topic name, or returns "". If it is nil, Kafka's rules apply: see IllegalTopic and Collides.
 	IllegalTopic func(name string) string
@@ -45,6 +45,10 @@ type Source struct {
 	ClaimCheck bool
 	// Format, if not nil, is the last step. For a claim check, it sees a NULL payload, and the reference as the value.
 	Format Step
+	// NamesTable adds event.HeaderTable to a message with a serial ID, because another table may have the same event.
+	NamesTable bool
+	// SharesTopics says that such a table may be in the same database, and have the same topic.
+	SharesTopics bool
 }
 
 // A Step changes the message of an event. The message starts with its topic, the aggregate ID as key, the payload as value (a bytea is
@@ -217,10 +221,18 @@ func (m *Message) size() int {
 
 // pack copies the bytes of m into m.Buffer, and adds the headers that all messages have.
 func (rt *Router) pack(m *Message, ev *decode.Event, size int) {
-	b := slices.Grow(m.Buffer[:0], size+event.MaxPosition)
+	tableBytes := rt.tableBytes(ev)
+	b := slices.Grow(m.Buffer[:0], size+event.MaxPosition+tableBytes)
 	b = move(move(b, &m.Key), &m.Value)
 	for i := range m.Headers {
 		b = move(b, &m.Headers[i].Value)
+	}
+	if tableBytes > 0 {
+		start := len(b)
+		for _, part := range [...]string{rt.cfg.Database, "/", ev.Layout.Schema, ".", ev.Layout.Table} {
+			b = append(b, part...)
+		}
+		m.Add(event.HeaderTable, b[start:len(b):len(b)])
 	}
 	if !ev.Position.InWAL() && ev.Position.SystemID != "" { // the dead letter of a row that was read from its table
 		m.Add(event.HeaderSource, []byte(event.SourceTable))
@@ -230,6 +242,20 @@ func (rt *Router) pack(m *Message, ev *decode.Event, size int) {
 		m.Add(rt.cfg.PositionHeader, b[start:len(b):len(b)])
 	}
 	m.Headers, m.Buffer = append(m.Headers, rt.cfg.Headers...), b
+}
+
+// tableBytes returns the length of event.HeaderTable, or 0 if ev gets none. It does not count towards MaxRecord, like the position.
+func (rt *Router) tableBytes(ev *decode.Event) int {
+	if !rt.cfg.Sources[ev.Source].NamesTable || !isSerial(ev.ID) {
+		return 0
+	}
+	return len(rt.cfg.Database) + len("/.") + len(ev.Layout.Schema) + len(ev.Layout.Table)
+}
+
+// isSerial reports whether an ID is a whole number, as the package consume/event does.
+func isSerial(id []byte) bool {
+	digits := bytes.TrimPrefix(id, []byte("-"))
+	return len(digits) > 0 && !slices.ContainsFunc(digits, func(c byte) bool { return c < '0' || c > '9' })
 }
 
 // move appends *value to b, and makes *value refer to the copy. nil stays nil.

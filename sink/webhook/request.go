@@ -86,7 +86,7 @@ type layout struct {
 
 func newLayout(database string, cfg broker.Config) *layout {
 	l := &layout{ids: window.NewIDs(database, cfg), sources: cfg.Sources, own: []string{
-		event.HeaderID, event.HeaderSource, event.HeaderReplay, event.HeaderClaimCheck, event.HeaderDatabase, "traceparent", "tracestate",
+		event.HeaderID, event.HeaderSource, event.HeaderReplay, event.HeaderClaimCheck, event.HeaderDatabase, event.HeaderTable, "traceparent", "tracestate",
 	}}
 	if cfg.Route.PositionHeader != "" {
 		l.own = append(l.own, cfg.Route.PositionHeader)
@@ -104,7 +104,7 @@ func (l *layout) prepare(m *message, ev *decode.Event) (int, error) {
 		return 0, route.Reject(route.TooLarge, "its key and headers have %d bytes, and the limit for webhooks is %d", size, maxHeaders)
 	}
 	own := &m.Data.Own
-	own.id = "msg_" + l.ids.OfEvent(&m.Ref, ev)
+	own.id = "msg_" + l.ids.OfEvent(&m.Message, &m.Ref, ev)
 	if ev.Layout != nil && ev.Payload != nil && !m.Claimed {
 		own.column = ev.Layout.Types[decode.RolePayload].OID
 	}

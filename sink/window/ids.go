@@ -19,12 +19,13 @@ type IDs struct {
 	database []byte
 	replay   []byte // the id of the replay that the sink belongs to, or nil
 	scope    []byte // of OfWrite
+	sources  []route.Source
 	scratch  []byte
 }
 
 // NewIDs returns the IDs of a sink for a database.
 func NewIDs(database string, cfg broker.Config) *IDs {
-	ids := &IDs{database: []byte(database), scope: []byte(database)}
+	ids := &IDs{database: []byte(database), scope: []byte(database), sources: cfg.Route.Sources}
 	if !cfg.Resumes {
 		ids.scope = []byte(rand.Text())
 	}
@@ -56,8 +57,14 @@ func (ids *IDs) OfWrite(ref *route.EventRef, ev *decode.Event) []byte {
 
 // OfEvent returns the id for a receiver that remembers what it has handled. It has no position, so it is the same if a repair reads the row
 // from its table. It has the content, because the ids of an outbox need not be unique. Only a replay changes it.
-func (ids *IDs) OfEvent(ref *route.EventRef, ev *decode.Event) string {
-	return Digest(ids.database, ids.replay, []byte(ref.Topic), ev.ID, ev.AggregateID, ev.Type, ev.Payload)
+//
+// It has the table only for a serial id of a tenant who shares the topic with others. Otherwise the database and the topic tell tenants apart.
+func (ids *IDs) OfEvent(m *route.Message, ref *route.EventRef, ev *decode.Event) string {
+	parts := append(make([][]byte, 0, 8), ids.database, ids.replay, []byte(ref.Topic), ev.ID, ev.AggregateID, ev.Type, ev.Payload)
+	if table, isNamed := m.Header(event.HeaderTable); isNamed && ids.sources[ev.Source].SharesTopics {
+		parts = append(parts, table)
+	}
+	return Digest(parts...)
 }
 
 // Digest returns a hash of parts in 32 hexadecimal digits.

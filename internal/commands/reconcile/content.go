@@ -60,7 +60,7 @@ func newContentHasher(db database.DB, queries []table.Query) *contentHasher {
 // compareHeader makes the hashes include the headers with a name. It must be called for a row's headers before the row
 // is hashed. So headers that only records have, such as the position or those of another producer, are not compared.
 func (c *contentHasher) compareHeader(name string) {
-	varies := name == format.HeaderTime || name == event.HeaderDatabase || strings.HasPrefix(name, "__debezium.")
+	varies := name == format.HeaderTime || name == event.HeaderDatabase || name == event.HeaderTable || strings.HasPrefix(name, "__debezium.")
 	if !varies && len(c.compared) < maxHeaders {
 		c.compared[c.text(name)] = true
 	}

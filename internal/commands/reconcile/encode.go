@@ -68,6 +68,9 @@ type row struct {
 type record struct {
 	id identity
 
+	// table is the result of delivery.Namer.Table.
+	table uint16
+
 	// topic is an index in comparison.topics. With partition and offset, it says where the record is.
 	topic     uint32
 	partition int32
@@ -204,6 +207,7 @@ func (r *record) code(c *codec) {
 	c.bool(&r.repaired)
 	c.bool(&r.fullCount)
 	c.bool(&r.retried)
+	c.uint16(&r.table)
 }
 
 func (p *position) code(c *codec) {

@@ -1,6 +1,10 @@
 package reconcile
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/walferry/walferry/internal/delivery"
+)
 
 // group collects the outbox rows and records that share a topic and event id. It gets all rows first, and then the
 // records by partition and offset.
@@ -43,6 +47,12 @@ type groupRow struct {
 	row
 	matched  bool // the row matches a record that is not from a replay
 	replayed bool // the row matches a record written by `walferry replay`
+	guessed  bool // it is matched by a record that names no table, and may be that of an equal row
+}
+
+// mayOwn reports whether k names the row's table, or none.
+func (r *groupRow) mayOwn(k *record) bool {
+	return k.table == delivery.AnyTable || k.table == delivery.TableOfSource(int(r.source))
 }
 
 // maxGroup is how many rows with the same topic and id are compared. Ids should be unique, and further rows are counted
@@ -66,12 +76,13 @@ func (e *group) record(k *record) error {
 	if k.replayed {
 		counts.Replayed++
 	}
-	if len(e.rows) == 0 {
+	t, same := e.match(k)
+	if t == nil {
 		counts.Pruned++
 		return nil
 	}
-	t, same := e.match(k)
 	if same {
+		e.correctGuess(t, k)
 		if !k.byCommand() {
 			e.unchanged = true
 		}
@@ -102,6 +113,7 @@ func (e *group) record(k *record) error {
 		}
 	default:
 		t.matched = true
+		t.guessed = k.table == delivery.AnyTable
 		e.noteOldest(t, k)
 	}
 	if !e.hasFirst && !k.replayed {
@@ -114,9 +126,9 @@ func (e *group) record(k *record) error {
 
 // match returns the outbox row with the same content as record k, preferring a row that is still unmatched. Next best
 // is a row that only has more headers: see noteHeaders. If there is none, it returns another row with k's event id, and
-// false.
+// false. It returns nil if no row may own k.
 func (e *group) match(k *record) (t *groupRow, same bool) {
-	isBetter := func(r *groupRow) bool { return t == nil || (t.matched && !r.matched) }
+	isBetter := func(r *groupRow) bool { return r.mayOwn(k) && (t == nil || (t.matched && !r.matched)) }
 	for i := range e.rows {
 		r := &e.rows[i]
 		if r.content == k.content && isBetter(r) {
@@ -138,12 +150,25 @@ func (e *group) match(k *record) (t *groupRow, same bool) {
 		return t, true
 	}
 	for i := range e.rows {
-		t = &e.rows[i]
-		if !t.matched {
-			break
+		if r := &e.rows[i]; r.mayOwn(k) && (t == nil || t.matched) {
+			t = r
 		}
 	}
 	return t, false
+}
+
+// correctGuess frees t for k, which names its table, if an earlier record that names none fits an equal row too.
+func (e *group) correctGuess(t *groupRow, k *record) {
+	if !t.guessed || k.table == delivery.AnyTable || k.replayed {
+		return
+	}
+	for i := range e.rows {
+		if other := &e.rows[i]; !other.matched && other.content == t.content {
+			other.matched, other.guessed = true, true
+			t.matched, t.guessed = false, false
+			return
+		}
+	}
 }
 
 // noteOldest tracks each partition's oldest record that matches an outbox row. That record proves that later ones have

@@ -110,6 +110,7 @@ func (w *run) record(k *broker.Stored) error {
 	sums := w.content.hash(&k.Message)
 	r := record{
 		id:        w.content.identity(k.Topic, k.ID()),
+		table:     w.content.namer.Table(&k.Message),
 		topic:     number,
 		partition: k.Partition,
 		offset:    k.Offset,

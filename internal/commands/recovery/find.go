@@ -250,14 +250,14 @@ func (s *search) addCandidate(ctx context.Context, seen *scan, row *table.Row, m
 	case t.empty:
 		return s.result.addMissing(placeOf(row), needs)
 	case byName:
-		if err := s.join.row(delivery.Named(m), table.RankOf(row), placeOf(row), needs); err != nil {
+		if err := s.join.row(delivery.Named(m), row.Event.Source, table.RankOf(row), placeOf(row), needs); err != nil {
 			return err
 		}
 		seen.byName = true
 		needs = nothing
 	}
 	seen.mayShareID = seen.mayShareID || !row.HasUUID()
-	return s.join.row(s.namer.Identity(m), table.RankOf(row), placeOf(row), needs)
+	return s.join.row(s.namer.Identity(m), row.Event.Source, table.RankOf(row), placeOf(row), needs)
 }
 
 // manyRows spares small topics the look for a record, which costs several round trips.
@@ -295,7 +295,7 @@ func (s *search) readOlderRows(ctx context.Context) error {
 		if known, err := s.rows.evidence.Row(row); err != nil || known.Withheld() {
 			return err
 		}
-		return s.join.row(s.namer.Identity(m), table.Rank{}, placeOf(row), nothing) // with the zero rank, it is paired first
+		return s.join.row(s.namer.Identity(m), row.Event.Source, table.Rank{}, placeOf(row), nothing) // with the zero rank, it is paired first
 	}
 	return commands.ReadMessages(ctx, s.rows.snapshot, s.router, s.DB.Ignoring(), table.Unsorted(queries), visit)
 }
@@ -309,13 +309,14 @@ func (s *search) readRecords(ctx context.Context, seen scan, covered *coveredRow
 	return s.readTopics(ctx, slices.Sorted(maps.Keys(s.topics)), from, func(id delivery.Digest, k *broker.Stored) error {
 		covered.see(id, k)
 		side, write := s.writeOf(k)
-		if err := s.join.record(id, side, write); err != nil {
+		named := s.namer.Table(&k.Message)
+		if err := s.join.record(id, named, side, write); err != nil {
 			return err
 		}
 		if !seen.byName {
 			return nil
 		}
-		return s.join.record(delivery.Named(&k.Message), side, write)
+		return s.join.record(delivery.Named(&k.Message), named, side, write)
 	})
 }
 

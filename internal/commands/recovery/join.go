@@ -12,13 +12,15 @@ import (
 
 // An entry of the join is a row or a record:
 //
-//	record: identity | original or replayed | hash of its write
-//	row:    identity | rowSide              | rank | place | what it needs
+//	record: identity | original or replayed | hash of its write            | table
+//	row:    identity | rowSide              | rank | place | what it needs | table
 //
 // So the records of an event sort before its rows, and the rows sort in the order of their tables.
 const (
 	identityBytes = len(delivery.Digest{})
-	entryBytes    = identityBytes + 1 + len(table.Rank{}) + placeBytes + 1
+	needsAt       = identityBytes + 1 + len(table.Rank{}) + placeBytes
+	tableAt       = needsAt + 1 // a result of delivery.Namer.Table
+	entryBytes    = tableAt + 2
 	// sorterMemory is the memory budget, in bytes, of the external sort.
 	sorterMemory = 4 << 20
 )
@@ -54,7 +56,7 @@ func bitOf(id delivery.Digest) (index uint32, mask byte) {
 	return bit / 8, 1 << (bit % 8)
 }
 
-func (j join) record(id delivery.Digest, side byte, write string) error {
+func (j join) record(id delivery.Digest, from uint16, side byte, write string) error {
 	if index, mask := bitOf(id); j.hasRow[index]&mask == 0 {
 		return nil
 	}
@@ -63,10 +65,11 @@ func (j join) record(id delivery.Digest, side byte, write string) error {
 	copy(entry[:], id[:])
 	entry[identityBytes] = side
 	copy(entry[identityBytes+1:], sum[:]) // most of the hash fits
+	binary.BigEndian.PutUint16(entry[tableAt:], from)
 	return j.Add(entry[:])
 }
 
-func (j join) row(id delivery.Digest, rank table.Rank, at place, needs byte) error {
+func (j join) row(id delivery.Digest, source int, rank table.Rank, at place, needs byte) error {
 	index, mask := bitOf(id)
 	j.hasRow[index] |= mask
 	entry := append(make([]byte, 0, entryBytes), id[:]...)
@@ -74,35 +77,57 @@ func (j join) row(id delivery.Digest, rank table.Rank, at place, needs byte) err
 	entry = append(entry, rank[:]...)
 	entry = append(entry, at[:]...)
 	entry = append(entry, needs)
+	entry = binary.BigEndian.AppendUint16(entry, delivery.TableOfSource(source))
 	return j.Add(entry)
 }
 
+// writes counts the writes of one identity that have a record, and are not paired with a row yet. Its keys are tables.
+type writes struct {
+	originals map[uint16]int
+	replays   map[uint16]bool // any number of replays prove only one write
+}
+
+// pair gives a row of a table one of the writes, and reports whether there was one. A replay comes last,
+// because its original may be among the records that name no table.
+func (w writes) pair(table uint16) bool {
+	isReplayed := w.replays[table] || w.replays[delivery.AnyTable]
+	delete(w.replays, table)
+	delete(w.replays, delivery.AnyTable)
+
+	for _, t := range [...]uint16{table, delivery.AnyTable} {
+		if w.originals[t] > 0 {
+			w.originals[t]--
+			return true
+		}
+	}
+	return isReplayed
+}
+
 // unpaired visits the rows that have no record, and need one. If several rows are alike, each needs a write of its own,
-// and the oldest rows are paired first.
+// and the oldest rows are paired first. A record that names its table counts only for a row of that table.
 func (j join) unpaired(visit func(at place, needs byte) error) error {
 	last := make([]byte, entryBytes)
-	writes := 0 // the writes of the current identity that have a record, and are not paired with a row yet
+	left := writes{originals: map[uint16]int{}, replays: map[uint16]bool{}}
 	for entry, err := range j.Sorted() {
 		if err != nil {
 			return err
 		}
 		if !bytes.Equal(entry[:identityBytes], last[:identityBytes]) {
-			writes = 0
+			clear(left.originals)
+			clear(left.replays)
 		}
-		side := entry[identityBytes]
-		needs := entry[entryBytes-1]
+
+		side, needs := entry[identityBytes], entry[needsAt]
+		table := binary.BigEndian.Uint16(entry[tableAt:])
 		switch {
 		case side == original:
-			if !bytes.Equal(entry, last) {
-				writes++
+			if !bytes.Equal(entry[:tableAt], last[:tableAt]) {
+				left.originals[table]++
 			}
-		case side == replayed: // any number of replays prove only one write
-			writes = max(writes, 1)
-		case writes > 0:
-			writes--
-		case needs != nothing:
-			at := place(entry[entryBytes-1-placeBytes:])
-			if err := visit(at, needs); err != nil {
+		case side == replayed:
+			left.replays[table] = true
+		case !left.pair(table) && needs != nothing:
+			if err := visit(place(entry[needsAt-placeBytes:]), needs); err != nil {
 				return err
 			}
 		}

@@ -61,7 +61,7 @@ func placeOf(k *broker.Stored) string { return fmt.Sprintf("%s/%d@%d", k.Topic, 
 func summarize(k *broker.Stored) *summary {
 	var names, values []byte
 	for _, h := range k.Headers {
-		if h.Key == event.HeaderReplay {
+		if h.Key == event.HeaderReplay || h.Key == event.HeaderTable {
 			continue
 		}
 		names = fmt.Appendf(names, "%q", h.Key)

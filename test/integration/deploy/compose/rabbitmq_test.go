@@ -4,4 +4,4 @@ package compose_test
 
 import "testing"
 
-func TestAsProcessesWithRabbitMQ(t *testing.T) { runAsProcesses(t, "rabbitmq") }
+func TestAsProcessesWithRabbitMQ(t *testing.T) { runAsProcesses(t, "nats", "rabbitmq") }

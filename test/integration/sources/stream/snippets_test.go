@@ -68,7 +68,7 @@ func runProgram(w *world.World, language, program string) {
 	}
 }
 
-// Each of the manual's handlers gets an event twice, and another one with its serial id. It handles each once,
+// Each of the manual's handlers gets an event twice, and an equal one of a tenant. It handles each once,
 // and stores the documented key. test/services runs those in Go and SQL.
 func TestSnippetsOfConsume(t *testing.T) {
 	w := world.Bare(t, world.Newest(t), "", nil)
@@ -81,11 +81,11 @@ func TestSnippetsOfConsume(t *testing.T) {
 			runProgram(w, language, program)
 		}
 	}
-	if got := w.Query("SELECT string_agg(order_id, ' ' ORDER BY order_id) FROM invoices"); got != "3 30 4 40 5 50" {
-		t.Errorf("invoices for %q, want 3 30 4 40 5 50", got)
+	if got := w.Query("SELECT string_agg(order_id, ' ' ORDER BY order_id) FROM invoices"); got != "3 3 4 4 5 5" {
+		t.Errorf("invoices for %q, want 3 3 4 4 5 5", got)
 	}
-	const keys = `SELECT count(*)::text FROM invoices JOIN inbox
-		ON id = left(order_id, 1) || '#h' || left(encode(sha256(order_id::bytea || '\000OrderPlaced\000{}'::bytea), 'hex'), 16)`
+	const keys = `SELECT count(DISTINCT id)::text FROM invoices, unnest(ARRAY[''::bytea, 'shop/acme.outbox\000']) tenant, inbox
+		WHERE id = order_id || '#h' || left(encode(sha256(tenant || order_id::bytea || '\000OrderPlaced\000{}'::bytea), 'hex'), 16)`
 	if got := w.Query(keys); got != "6" {
 		t.Errorf("%s events have the documented key, want 6", got)
 	}
