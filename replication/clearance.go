@@ -15,8 +15,6 @@ const (
 	heldPauseMax = time.Second
 	// shutdownPatience is how long a walsender asks for replies before it counts as shutting down.
 	shutdownPatience = 2 * time.Second
-	// rareInterval is the time between two confirmations under *, if nothing needs them sooner.
-	rareInterval = time.Minute
 )
 
 // clearance decides what Feedback may tell Postgres. It asks Commits on a goroutine of its own.
@@ -35,9 +33,9 @@ type clearance struct {
 type turn struct {
 	now                    time.Time
 	confirmable, confirmed event.LSN
-	asked                  bool // the walsender has requested a reply
-	mustSpeak              bool // an update is due, even if it confirms nothing
-	mayWait                bool // neither the next session nor the server's disk needs a confirmation now
+	deferred               event.LSN // see Feedback.deferred
+	asked                  bool      // the walsender has requested a reply
+	mustSpeak              bool      // an update is due, even if it confirms nothing
 }
 
 // update returns the status update for a tick. If a confirmation needs a question, it begins that.
@@ -46,18 +44,15 @@ func (c *clearance) update(ctx context.Context, t turn) update {
 	keepsAsking := c.keepsAsking(t)
 	// If the list names walferry, a COMMIT before the confirmed LSN may still wait for it.
 	repeats := t.mustSpeak && list == NamesIt
-	// Under *, each confirmation may delay a COMMIT: see update.encode. A shutdown needs one, and asks for it.
-	waits := list == Wildcard && t.mayWait && !t.asked
-	if waits && c.cancel == nil {
-		c.commits.held = heldLSN{} // it would be a minute old when it is confirmed
-	}
-	if t.confirmable > t.confirmed && !waits || repeats {
+	if t.confirmable > t.confirmed || repeats {
 		// During a shutdown, the walsender asks for a reply only when all ordinary sessions have ended.
 		sessionsHaveEnded := t.asked && c.commits.shutdown.Load() != nil
 		if list == EmptyList || sessionsHaveEnded {
 			return update{lsn: t.confirmable, confirms: true}
 		}
-		c.begin(ctx, t.confirmable)
+		if t.confirmable > t.deferred || repeats {
+			c.begin(ctx, t.confirmable)
+		}
 	}
 	// A walsender that keeps asking is shutting down, even without other signs. It exits at the write
 	// position, so that must not come earlier, while a confirmation may still follow.

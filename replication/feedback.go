@@ -30,6 +30,7 @@ type Feedback struct {
 	silent      atomic.Bool
 	confirmed   event.LSN // by the last status update with a flush position
 	confirmedAt time.Time
+	deferred    event.LSN // the last LSN that was cleared, and left for a later confirmation
 }
 
 // Confirmed returns the last LSN that was confirmed to Postgres. Do not call it while Run runs.
@@ -46,6 +47,8 @@ const (
 	silenceDefault   = time.Minute
 	// finalPatience is how long FinalOn waits for open transactions.
 	finalPatience = 500 * time.Millisecond
+	// rareInterval is the time between two confirmations under *, if nothing needs them sooner.
+	rareInterval = time.Minute
 )
 
 // ErrSilent means that the server no longer responds, although the connection still appears to be open.
@@ -80,7 +83,9 @@ func (f *Feedback) Run(ctx context.Context) error {
 		case now = <-next:
 		case lsn := <-clearance.cleared:
 			clearance.end()
-			if lsn >= f.Confirmed() {
+			if f.mayDefer() {
+				f.deferred = max(f.deferred, lsn)
+			} else if lsn >= f.Confirmed() {
 				if err := f.send(update{lsn: lsn, confirms: true}, silence); err != nil {
 					return err
 				}
@@ -110,8 +115,12 @@ func (f *Feedback) Run(ctx context.Context) error {
 		asked := f.Stream.asked.Swap(false)
 		mustSpeak := f.Stream.doubted.Swap(false) || asked || now.Sub(lastSent) >= due
 		u := clearance.update(ctx, turn{
-			now: now, confirmable: f.Confirmable(), confirmed: f.Confirmed(), asked: asked, mustSpeak: mustSpeak, mayWait: f.mayWait(now),
+			now: now, confirmable: f.Confirmable(), confirmed: f.Confirmed(), deferred: f.deferred, asked: asked, mustSpeak: mustSpeak,
 		})
+		isDue := asked || !f.mayDefer() // at a shutdown, the walsender asks
+		if isDue && !u.confirms && f.deferred > f.Confirmed() {
+			u = update{lsn: f.deferred, confirms: true}
+		}
 		u.reply = quiet >= heartbeat
 		if u.confirms || mustSpeak {
 			if err := f.send(u, silence); err != nil {
@@ -123,9 +132,11 @@ func (f *Feedback) Run(ctx context.Context) error {
 	}
 }
 
-func (f *Feedback) mayWait(now time.Time) bool {
+// mayDefer reports whether a confirmation should wait. Under *, each may delay a COMMIT: see update.encode.
+func (f *Feedback) mayDefer() bool {
 	slot := f.Stream.slot.Load()
-	return f.HasStore && now.Sub(f.confirmedAt) < rareInterval && slot != nil && !slot.KeepsMuch()
+	hasRoom := slot != nil && !slot.KeepsMuch()
+	return f.Stream.Commits.List() == Wildcard && f.HasStore && hasRoom && time.Since(f.confirmedAt) < rareInterval
 }
 
 // Final sends the last status update, after Run has returned. It does nothing unless
@@ -146,6 +157,7 @@ func (f *Feedback) FinalOn(ctx context.Context, sql *pgx.Conn) error {
 	}
 	for began := time.Now(); ; wait.For(ctx, finalPatience/20) {
 		safe, err := f.Stream.Commits.confirmable(ctx, sql, lsn)
+		safe = max(safe, f.deferred)
 		if safe > f.Confirmed() {
 			err = f.send(update{lsn: safe, confirms: true, reply: true}, time.Second)
 		}

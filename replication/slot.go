@@ -58,10 +58,10 @@ type Slot struct {
 // RestartLag returns how many bytes of WAL the server retains for the slot. It measures disk usage.
 func (s *Slot) RestartLag() int64 { return lag(s.ServerLSN, s.RestartLSN) }
 
-// KeepsMuch reports whether the slot keeps more WAL than rare confirmations may cost: 256 MiB, or a tenth of its limit.
+// KeepsMuch reports whether the slot keeps more WAL than rare confirmations may cost: 256 MiB, a tenth of its limit, or max_wal_size.
 func (s *Slot) KeepsMuch() bool {
 	kept := s.RestartLag()
-	return kept > 256<<20 || s.KeepLimit >= 0 && kept > s.KeepLimit/10
+	return kept > 256<<20 || s.KeepLimit >= 0 && kept > s.KeepLimit/10 || s.WALStatus == "extended"
 }
 
 // ConfirmedLag returns how many bytes of WAL lie after the slot's Position. It measures delivery lag.

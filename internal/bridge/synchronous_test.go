@@ -217,9 +217,13 @@ func TestUnderTheWildcardOnlyAStoreMakesConfirmationsRare(t *testing.T) {
 		if got := len(confirmed); got < least || got > most {
 			t.Errorf("got %d confirmations in five minutes, want %d to %d", got, least, most)
 		}
+
+		last := r.commit(outboxRow(100))
+		sleep(3 * time.Second)
+		defer r.pg.OpenTransaction()()
 		r.finishAfter(0)
-		if r.pg.Confirmed() != r.pg.WALEnd() {
-			t.Errorf("after the stop, the slot is at %s, want %s", r.pg.Confirmed(), r.pg.WALEnd())
+		if r.pg.Confirmed() < last.EndLSN {
+			t.Errorf("after a stop beside an open transaction, the slot is at %s, want %s", r.pg.Confirmed(), last.EndLSN)
 		}
 	})
 }

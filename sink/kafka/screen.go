@@ -20,8 +20,7 @@ import (
 // limits say which records a topic accepts. Brokers reject a whole batch for one bad record, so the sink checks each record before it joins one.
 type limits struct {
 	partitions int32
-	maxBatch   int32 // the lower of max.message.bytes and segment.bytes; 0 if it is unknown
-	bySegment  bool  // segment.bytes is the lower
+	maxBatch   int32 // max.message.bytes; 0 if it is unknown
 	compacted  bool
 	screened   bool // Config.Screen is set; without it, the brokers judge the key and the size of a record
 }
@@ -51,10 +50,6 @@ func (k *Sink) readLimits(ctx context.Context, name string, found topicFacts) (l
 	}
 	size, _ := strconv.ParseInt(configs["max.message.bytes"], 10, 32)
 	l.maxBatch, l.compacted = int32(size), strings.Contains(configs["cleanup.policy"], "compact")
-	if segment, _ := strconv.ParseInt(configs["segment.bytes"], 10, 32); segment > 0 && segment < size {
-		l.maxBatch = int32(segment)
-		l.bySegment = true
-	}
 	return l, nil
 }
 
@@ -66,8 +61,6 @@ func (l *limits) rejects(r *kgo.Record) string {
 	case !l.screened:
 	case l.compacted && r.Key == nil:
 		return "it has no key, and its topic is compacted"
-	case l.bySegment && batchSize(r) > int(l.maxBatch):
-		return fmt.Sprintf("it has %d bytes before compression, segment.bytes of its topic allows %d", batchSize(r), l.maxBatch)
 	case l.maxBatch > 0 && batchSize(r) > int(l.maxBatch):
 		return fmt.Sprintf("it has %d bytes before compression, max.message.bytes of its topic allows %d", batchSize(r), l.maxBatch)
 	}

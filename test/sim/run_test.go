@@ -117,10 +117,15 @@ func (w *world) heal() {
 
 // settled judges that everything is confirmed within the time that is promised.
 func settled(w *world, when string) {
-	ctx, cancel := context.WithTimeout(context.Background(), settleWithin)
+	limit := settleWithin
+	if w.profile.standbyNames == "*" {
+		limit += time.Minute // between two confirmations
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
 	if err := w.pg.WaitConfirmed(ctx, w.history.last()); err != nil {
-		w.violate("liveness: %s %s, %v; %s", settleWithin, when, err, statuses(w.operators.running()))
+		w.violate("liveness: %s %s, %v; %s", limit, when, err, statuses(w.operators.running()))
 	}
 }
 

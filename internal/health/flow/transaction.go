@@ -52,6 +52,11 @@ func keepsConfirmed(slot *replication.Slot) bool {
 	return slot.RestartLag()-slot.ConfirmedLag() >= segment
 }
 
+// mayConfirmRarely reports whether rare confirmations may explain that WAL. It then does not show that a transaction of unknown age is old.
+func mayConfirmRarely(slot *replication.Slot) bool {
+	return slot.Standbys == replication.Wildcard && slot.Position() > slot.ConfirmedFlush && !slot.KeepsMuch()
+}
+
 // HeldBackBy returns the transaction that holds a slot back, or nil. If its age is hidden, the oldest is taken to be old.
 func HeldBackBy(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) (*Transaction, error) {
 	if !keepsConfirmed(slot) {
@@ -61,10 +66,7 @@ func HeldBackBy(ctx context.Context, conn *pgx.Conn, slot *replication.Slot) (*T
 	if len(open) == 0 || !open[0].MayBeOld() {
 		return nil, err
 	}
-
-	// Rare confirmations keep WAL too, so that WAL does not show that a transaction of unknown age is old.
-	mayBeRare := slot.Standbys == replication.Wildcard && slot.Position() > slot.ConfirmedFlush && !slot.KeepsMuch()
-	if mayBeRare && open[0].Grant != "" {
+	if open[0].Grant != "" && mayConfirmRarely(slot) {
 		return nil, nil
 	}
 	return &open[0], nil
@@ -92,7 +94,11 @@ func heldBackBy(samples []Sample) *Transaction {
 	if last.Oldest == nil || !keepsConfirmed(&last.Slot) || !last.Oldest.MayBeOld() {
 		return nil
 	}
-	if last.Oldest.Grant != "" && last.Oldest.Seconds < hiddenAfter.Seconds() {
+	least := hiddenAfter
+	if mayConfirmRarely(&last.Slot) {
+		least = oldAfter
+	}
+	if last.Oldest.Grant != "" && last.Oldest.Seconds < least.Seconds() {
 		return nil
 	}
 	return last.Oldest
