@@ -21,6 +21,7 @@ import (
 type limits struct {
 	partitions int32
 	maxBatch   int32 // max.message.bytes; 0 if it is unknown
+	segment    int32 // segment.bytes, which limits a batch too; 0 if it is unknown
 	compacted  bool
 	screened   bool // Config.Screen is set; without it, the brokers judge the key and the size of a record
 }
@@ -50,6 +51,8 @@ func (k *Sink) readLimits(ctx context.Context, name string, found topicFacts) (l
 	}
 	size, _ := strconv.ParseInt(configs["max.message.bytes"], 10, 32)
 	l.maxBatch, l.compacted = int32(size), strings.Contains(configs["cleanup.policy"], "compact")
+	segment, _ := strconv.ParseInt(configs["segment.bytes"], 10, 32)
+	l.segment = int32(segment)
 	return l, nil
 }
 

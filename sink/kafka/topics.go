@@ -175,7 +175,7 @@ func (k *Sink) use(ctx context.Context, name, id string) (*topic, error) {
 
 // remember makes t the topic of the next records with this name. read is when its limits were read.
 func (k *Sink) remember(name string, t *topic, l limits, read time.Time) {
-	k.limitBatches(name, t, l.maxBatch)
+	k.limitBatches(name, t, l)
 	k.topics[name] = t
 	k.cfg.Topics.noteLimits(t, l)
 	t.limits = l

@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,20 +57,21 @@ type window struct {
 // defaultLimit is Kafka's default of max.message.bytes. The default of kafka.max_record is below it.
 const defaultLimit = 1<<20 + 12
 
-// limitBatches keeps the batches of a topic within limit, or within defaultLimit if that is 0. A topic that takes every batch gets no window.
-func (k *Sink) limitBatches(name string, t *topic, limit int32) {
+// limitBatches keeps the batches of a topic within its limits, or within defaultLimit if they are unknown. A topic that takes every batch gets no window.
+func (k *Sink) limitBatches(name string, t *topic, l limits) {
 	if k.topics[name] == nil {
 		t.window = nil // that of an earlier sink
 	}
-	t.trust.read(limit)
+	t.trust.read(l.maxBatch)
+	if k.cfg.Screen && l.maxBatch > 0 { // no larger record gets to the client
+		k.batches.Store(name, l.maxBatch)
+	}
 
-	isKnown := limit > 0
-	if !isKnown {
-		limit = defaultLimit
+	limit := cmp.Or(l.maxBatch, defaultLimit)
+	if l.segment > 0 {
+		limit = min(limit, l.segment)
 	}
 	switch {
-	case k.cfg.Screen && isKnown: // no larger record gets to the client
-		k.batches.Store(name, limit)
 	case t.window != nil:
 		t.window.limit.Store(int64(limit))
 	case limit < k.maxBatch(name):

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/walferry/walferry/internal/testkit/world"
 )
 
 func (n tenant) limitTopic() {
@@ -139,5 +141,23 @@ func TestAnEventAboveTheSegmentsIsPoison(t *testing.T) {
 
 		n.insert(1, 1, incompressible(2_000_000))
 		n.Run().AwaitState("failed", "RECORD_LIST_TOO_LARGE", "raise segment.bytes")
+	})
+}
+
+func TestWithDeadLettersTheBrokersJudgeAnEventAboveTheSegments(t *testing.T) {
+	eachDelivery(t, func(t *testing.T, n tenant) {
+		n.configure(highMaxRecord + ", compression: lz4")
+		world.ReplaceInFile(t, n.Path, "table: outbox,", "table: outbox, on_poison: dead_letter,")
+		_, err := n.admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"max.message.bytes": new("6000000"), "segment.bytes": new("1048576")}, n.topic)
+		n.Check(err)
+
+		n.insert(1, 3000, incompressible(1000))
+		n.insert(3001, 3001, "repeat('fits only compressed', 100000)")
+		n.insert(0, 0, incompressible(2_000_000))
+		n.insert(3002, 3010, incompressible(1000))
+		n.Run()
+		n.CaughtUp()
+		n.expectInOrder(3010)
+		n.Do(0, "dlq list", ": 1\n")
 	})
 }
