@@ -125,7 +125,8 @@ func (q Letters) MayPurge(ctx context.Context) (may bool, err error) {
 // Purge implements state.Letters. It stores the stubs of some letters, and then deletes the originals.
 func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n state.Purged, err error) {
 	err = q.Store.with(ctx, func(c *natsbroker.Conn) error {
-		if info, err := c.Info(ctx, q.stream()); info == nil {
+		stream, err := c.Info(ctx, q.stream())
+		if stream == nil {
 			return err
 		}
 		if err := q.deleteAnnounced(ctx, c, nil); err != nil {
@@ -145,7 +146,7 @@ func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n 
 			return nil
 		}
 
-		err := q.scan(ctx, c, func(m *natsbroker.Message, l *state.Letter) error {
+		err = q.scan(ctx, c, func(m *natsbroker.Message, l *state.Letter) error {
 			if !l.NeedsPurge() {
 				return nil
 			}
@@ -160,8 +161,7 @@ func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n 
 			stubs++
 			originals = append(originals, replaced...)
 
-			// The first batches are small, because a full stream has room for stubs only after some deletions.
-			if len(originals) < min(n.Letters, mostDeleting) {
+			if len(originals) < mostDeleting && hasRoomForStubs(stream) {
 				return nil
 			}
 			return deleteOriginals()
@@ -172,6 +172,13 @@ func (q Letters) Purge(ctx context.Context, stub func(*state.Letter) []byte) (n 
 		return deleteOriginals()
 	})
 	return n, err
+}
+
+// hasRoomForStubs reports whether a stream can take the stubs of many letters before the first original is deleted.
+func hasRoomForStubs(stream *jetstream.StreamInfo) bool {
+	const ample = 1 << 20
+	limit := stream.Config.MaxBytes
+	return limit <= 0 || limit-int64(stream.State.Bytes) >= ample
 }
 
 // putStub stores l after its original m, unless another purge has. It returns the sequences of the

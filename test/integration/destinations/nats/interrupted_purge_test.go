@@ -161,6 +161,19 @@ func TestAnInterruptedPurgeExcusesNoOtherDeletion(t *testing.T) {
 	}
 }
 
+func TestAPurgeMakesRoomInAFullStream(t *testing.T) {
+	t.Parallel()
+	w := own(t, servers.NATSOptions{})
+	s := w.withClosedLetters("shop", 300)
+	info := w.letterStream().CachedInfo()
+	info.Config.MaxBytes = int64(info.State.Bytes) + 1500
+	_, err := w.js.UpdateStream(t.Context(), info.Config)
+	must(t, err)
+
+	s.Do(0, "dlq purge", "300")
+	expectNoDoubt(s, "after the purge")
+}
+
 func TestAPurgeMakesTheServerWriteLittle(t *testing.T) {
 	t.Parallel()
 	w := own(t, servers.NATSOptions{})
