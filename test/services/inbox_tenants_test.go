@@ -203,6 +203,19 @@ func TestEqualEventsAgreeWithTheirRowsAcrossTheUpgrade(t *testing.T) {
 	c.Do(0, "repair --yes", "no row is missing")
 }
 
+func TestFindShowsTheRecordOfEachTenant(t *testing.T) {
+	t.Parallel()
+	c := inSchemas(t, 3, "$NAME.all")
+	c.Do(0, "init")
+	c.write(0, 3, 1)
+	c.publish()
+
+	said := c.Do(0, "find 1 --json")
+	for offset := range 3 {
+		equal(t, fmt.Sprint("rows with the record ", offset, " in ", said), strings.Count(said, fmt.Sprint(`"offset": `, offset)), 1)
+	}
+}
+
 func TestOnlyTenantsWithSerialIDsGetTheHeader(t *testing.T) {
 	t.Parallel()
 	const topic = "$NAME.all"

@@ -271,6 +271,7 @@ type row struct {
 	key       []byte
 	named     delivery.Digest
 	identity  delivery.Digest // zero if named is enough
+	table     uint16          // see delivery.Namer.Table
 	updated   bool            // its table has updates, so a record with another identity may be its own
 	time      time.Time       // the record's, if it is known
 	notBefore time.Time       // its transaction had not committed then; may be zero
@@ -324,6 +325,7 @@ func (r *run) readRows(ctx context.Context) error {
 		}
 		if m != nil {
 			e.Topic, e.row = m.Topic, &row{partition: m.Partition, named: delivery.Named(m), time: m.Time, notBefore: endedAfter(index, t.XID)}
+			e.row.table = delivery.TableOfSource(t.Event.Source)
 			e.Time = m.Time.UTC()
 			if m.Key != nil {
 				e.Key, e.row.key = new(string(m.Key)), append([]byte{}, m.Key...)

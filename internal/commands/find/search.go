@@ -65,7 +65,11 @@ type outcome struct {
 }
 
 func newSearch(r *run, e *Event) *search {
-	s := &search{run: r, event: e, namer: delivery.NewNamer(r.DB), since: r.Since, idTime: timeOf([]byte(r.ID))}
+	named := r.DB
+	if e.row != nil { // with the tables that match patterns
+		named = r.resolved
+	}
+	s := &search{run: r, event: e, namer: delivery.NewNamer(named), since: r.Since, idTime: timeOf([]byte(r.ID))}
 	s.before, s.whole = r.report.Read, map[broker.Partition]bool{}
 	switch {
 	case r.All, !r.Since.IsZero():
@@ -346,7 +350,9 @@ func (s *search) matches(k *broker.Stored) bool {
 	case r == nil:
 		return table.SameID(strings.Trim(string(m.ID()), `"`), strings.Trim(s.ID, `"`))
 	}
-	if delivery.Named(m) != r.named {
+	from := s.namer.Table(m)
+	isOfOtherTable := from != delivery.AnyTable && r.table != delivery.AnyTable && from != r.table
+	if isOfOtherTable || delivery.Named(m) != r.named {
 		return false
 	}
 	same := r.identity == delivery.Digest{} || s.namer.Identity(m) == r.identity

@@ -127,7 +127,7 @@ func (s *sender) mayExist(ctx context.Context, at origin) (bool, error) {
 		if start, err = admin.ListStartOffsets(ctx, at.topic); err == nil {
 			end, err = admin.ListEndOffsets(ctx, at.topic)
 		}
-		return cmp.Or(err, start.Error(), end.Error())
+		return cmp.Or(err, start[at.topic][at.partition].Err, end[at.topic][at.partition].Err)
 	})
 	return start[at.topic][at.partition].Offset <= at.offset && at.offset < end[at.topic][at.partition].Offset, err
 }
