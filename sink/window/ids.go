@@ -61,7 +61,7 @@ func (ids *IDs) OfWrite(ref *route.EventRef, ev *decode.Event) []byte {
 // It has the table only for a serial id of a tenant who shares the topic with others. Otherwise the database and the topic tell tenants apart.
 func (ids *IDs) OfEvent(m *route.Message, ref *route.EventRef, ev *decode.Event) string {
 	parts := append(make([][]byte, 0, 8), ids.database, ids.replay, []byte(ref.Topic), ev.ID, ev.AggregateID, ev.Type, ev.Payload)
-	if table, isNamed := m.Header(event.HeaderTable); isNamed && ids.sources[ev.Source].SharesTopics {
+	if table, isNamed := m.Header(event.HeaderTable); isNamed && ids.sources[ref.Source].SharesTopics {
 		parts = append(parts, table)
 	}
 	return Digest(parts...)

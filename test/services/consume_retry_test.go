@@ -154,7 +154,7 @@ func TestReplayDeadLetters(t *testing.T) {
 	s.awaitCommit(s.name+".retry.1", 1)
 	m.stop(t)
 	letters := s.letters(cfg.DeadLetters)
-	if len(letters) != 6 || letters[1] != (dlq.Letter{Time: letters[1].Time, By: s.name, Origin: s.name + "/0@1", ID: "large", Reason: "a bug"}) {
+	if len(letters) != 6 || letters[1] != (dlq.Letter{Time: letters[1].Time, By: s.name, Origin: s.name + "/0@1", ID: "large", Reason: "a bug", Omitted: true}) {
 		t.Fatalf("dead letters: %+v", letters)
 	}
 	if _, err := s.admin.DeleteRecords(t.Context(), kadm.OffsetsList{{Topic: s.name, At: 1}}.Offsets()); err != nil {

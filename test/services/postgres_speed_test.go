@@ -79,19 +79,26 @@ func BenchmarkInbox(b *testing.B) {
 
 func BenchmarkInboxAgainstTheRelease(b *testing.B) {
 	const n = 10_000
-	v, db, s := buildVersions(b, "inboxrate"), durable(b), newStream(b, 4)
+	v, db := buildVersions(b, "inboxrate"), durable(b)
 	newInbox(b, db)
-	records := make([]*kgo.Record, n)
-	for i := range records {
-		id := []byte(outbox.NewID().String())
-		records[i] = &kgo.Record{Topic: s.name, Key: id, Value: []byte("{}"), Headers: []kgo.RecordHeader{{Key: "id", Value: id}}}
-	}
-	must(b, s.client.ProduceSync(b.Context(), records...).FirstErr())
 	brokers, _ := kafka()
-	for _, timeout := range []string{"0s", "10s"} {
-		v.compare("a consumer with UUIDs and the Timeout "+timeout, timeout, func() []string {
+	for _, c := range []struct{ ids, timeout string }{{"UUIDs", "0s"}, {"UUIDs", "10s"}, {"serials", "0s"}, {"tenants", "0s"}} {
+		s := newStream(b, 4)
+		records := make([]*kgo.Record, n)
+		for i := range records {
+			key := []byte(outbox.NewID().String())
+			headers := map[string][]kgo.RecordHeader{
+				"UUIDs":   {{Key: "id", Value: key}},
+				"serials": {{Key: "id", Value: fmt.Append(nil, i)}},
+				"tenants": {{Key: "id", Value: fmt.Append(nil, i/20)}, {Key: tableHeader, Value: fmt.Appendf(nil, "shop/tenant_%d.outbox", i%20)}},
+			}
+			records[i] = &kgo.Record{Topic: s.name, Key: key, Value: []byte("{}"), Headers: headers[c.ids]}
+		}
+		must(b, s.client.ProduceSync(b.Context(), records...).FirstErr())
+
+		v.compare("a consumer with "+c.ids+" and the Timeout "+c.timeout, c.ids+"-"+c.timeout, func() []string {
 			db.exec("TRUNCATE inbox, effects")
-			return []string{"-brokers", brokers, "-topic", s.name, "-dsn", db.dsn, "-records", fmt.Sprint(n), "-timeout", timeout}
+			return []string{"-brokers", brokers, "-topic", s.name, "-dsn", db.dsn, "-records", fmt.Sprint(n), "-timeout", c.timeout}
 		})
 	}
 }

@@ -5,6 +5,7 @@ package services
 import (
 	"context"
 	"crypto/rand"
+	"flag"
 	"fmt"
 	"os/exec"
 	"path/filepath"
@@ -18,8 +19,7 @@ import (
 	"github.com/walferry/walferry/consume/subscribe"
 )
 
-// release is the commit of 0.10.0.
-const release = "da4b2144"
+var release = flag.String("release", "da4b2144", "the commit to compare with")
 
 const speedKeys = 2000
 
@@ -99,7 +99,7 @@ func buildVersions(b *testing.B, program string) versions {
 	in := func(name string) string { return filepath.Join(dir, name) }
 	v := versions{b, in("released"), in("today")}
 	modules := []string{"consume", "inbox", "outbox", "saga"}
-	v.run("git", append([]string{"-C", "../..", "archive", "-o", in("modules.tar"), release}, modules...)...)
+	v.run("git", append([]string{"-C", "../..", "archive", "-o", in("modules.tar"), *release}, modules...)...)
 	v.run("tar", "-C", dir, "-xf", in("modules.tar"))
 	v.run("cp", "go.mod", "go.sum", dir)
 	for _, module := range modules {
@@ -130,7 +130,7 @@ func (v versions) compare(what, metric string, args func() []string) {
 			return result
 		}
 	}
-	interleave(v.b, what+", against "+release, metric, measure(v.released), measure(v.today))
+	interleave(v.b, what+", against "+*release, metric, measure(v.released), measure(v.today))
 }
 
 func BenchmarkKafkaAgainstTheRelease(b *testing.B) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/walferry/walferry/internal/testkit/brokers"
@@ -77,6 +78,10 @@ func TestTimes(t *testing.T) {
 	var err error
 	c.kafka, err = servers.Kafka(t.Context(), servers.KafkaOptions{
 		Listeners: map[string]string{"FAR": "PLAINTEXT"}, Advertised: map[string]string{"FAR": c.toKafka.Addr()},
+		Properties: map[string]string{
+			"authorizer.class.name":          "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+			"allow.everyone.if.no.acl.found": "true",
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -93,6 +98,7 @@ func TestTimes(t *testing.T) {
 		{"letters", c.letters},
 		{"start", c.start},
 		{"busy entry", c.busyEntry},
+		{"hidden limit", c.hiddenLimit},
 	} {
 		c.toKafka.Set(0)
 		t.Run(job.name, job.run)
@@ -242,5 +248,38 @@ func (c *comparison) busyEntry(t *testing.T) {
 		alone := rate(1, events, site.Keys{})
 		among := rate(20, events, site.Keys{Sink: "max_buffered: 340MiB"})
 		return figures{"events a second, alone": alone, "events a second, among twenty": among, "share of the rate alone": among / alone}
+	})
+}
+
+// hiddenLimit measures a backlog for a topic without DESCRIBE_CONFIGS.
+func (c *comparison) hiddenLimit(t *testing.T) {
+	r := newRemote(t, largePostgres(t), 1, c.broker)
+	r.setUp(site.Keys{})
+	r.Exec("ALTER TABLE outbox SET (autovacuum_enabled = off)")
+	r.insert(1, 0)
+	r.drain()
+	consumer := c.follow(r)
+	receive(r, consumer, 1)
+
+	readAndWrite := kadm.NewACLs().Topics(r.Topic()).ResourcePatternType(kadm.ACLPatternLiteral).Operations(kadm.OpRead, kadm.OpWrite)
+	created, err := kadm.NewClient(consumer).CreateACLs(t.Context(), readAndWrite.Allow("User:ANONYMOUS").AllowHosts())
+	r.Check(err)
+	r.Check(created[0].Err)
+
+	c.measure(t, func(binary string) figures {
+		const events = 500_000
+		r.Binary = binary
+		bridge := r.Run()
+		defer bridge.Stop()
+		bridge.AwaitState("streaming")
+
+		found := figures{}
+		for _, roundTrip := range []time.Duration{0, 40 * time.Millisecond} {
+			c.toKafka.Set(roundTrip)
+			r.Exec("CHECKPOINT")
+			r.insert(events, 0)
+			found[fmt.Sprint("events a second at ", roundTrip)] = events / time.Since(receive(r, consumer, events)).Seconds()
+		}
+		return found
 	})
 }

@@ -90,7 +90,10 @@ func TestTenantsComeAndGoWithoutARestart(t *testing.T) {
 		}
 		return err
 	})
-	want := []string{"t_gone 1 p id=1", "t_first 2 p id=2", "t_new 3 p id=3"}
+	record := func(schema string, id int) string {
+		return fmt.Sprintf("%s %d p id=%[2]d walferry-table=shop/%[1]s.outbox", schema, id)
+	}
+	want := []string{record("t_gone", 1), record("t_first", 2), record("t_new", 3)}
 	w.Kafka().MustHaveRecords(want...)
 	if log := r.Log.String(); strings.Count(log, `"message":"streaming"`) != 1 || strings.Contains(log, "the table is new to this slot") {
 		t.Error("more than one session, or a warning of a table that was published before its first row")
@@ -109,7 +112,7 @@ func TestTenantsComeAndGoWithoutARestart(t *testing.T) {
 	w.Postgres().DropSlot(w.Prefix)
 	w.Exec("INSERT INTO t_new.outbox VALUES (5, 'p')")
 	world.Walferry(t, "recover", "-c", path, "--report", filepath.Join(t.TempDir(), "report")).Exit(0)
-	w.Kafka().MustHaveRecords(append(want, "t_forgotten 4 p id=4 walferry-source=table", "t_new 5 p id=5 walferry-source=table")...)
+	w.Kafka().MustHaveRecords(append(want, record("t_forgotten", 4)+" walferry-source=table", record("t_new", 5)+" walferry-source=table")...)
 }
 
 func TestEventsInArrays(t *testing.T) {
