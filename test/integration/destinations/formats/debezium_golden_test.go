@@ -298,6 +298,9 @@ func TestDebeziumGoldenRows(t *testing.T) {
 
 // check compares walferry's record with the line, and says how it differs from Debezium's.
 func (l goldenLine) check(w *world.World, got *kgo.Record) string {
+	if got != nil { // the presets have a pattern, so a serial id gets this header
+		got.Headers = slices.DeleteFunc(got.Headers, func(h kgo.RecordHeader) bool { return h.Key == "walferry-table" })
+	}
 	want, reason := l.wanted(w)
 	if l.show(got) != l.show(want) {
 		w.T.Errorf("%s, %s:\n got %s\nwant %s", l.Preset, l.Case, l.show(got), l.show(want))

@@ -1,4 +1,4 @@
-package tenants
+package sqs
 
 import (
 	"fmt"
