@@ -207,6 +207,7 @@ func TestComposePublishesOnLoopbackOnly(t *testing.T) {
 // TestComposeConfigIsWhatANewUserGets compares each configuration with the file of `walferry config new`.
 func TestComposeConfigIsWhatANewUserGets(t *testing.T) {
 	services, path := compose(t), find(t, "Dockerfile", `WALFERRY_DEFAULT_CONFIG=(\S+)`)[0]
+	slots := map[string]string{} // by the name of the entry
 	for _, name := range []string{"init", "walferry", "init-nats", "walferry-nats", "init-rabbitmq", "walferry-rabbitmq"} {
 		service := services[name]
 		env := func(key string) (string, bool) {
@@ -230,6 +231,11 @@ func TestComposeConfigIsWhatANewUserGets(t *testing.T) {
 			t.Fatal(err)
 		}
 		db, want := got.Databases[0], fresh.Databases[0]
+		if other, isTaken := slots[db.Name]; isTaken && other != db.Slot {
+			t.Errorf("the slots %s and %s have the name %s, so `walferry init` refuses the second", other, db.Slot, db.Name)
+		}
+		slots[db.Name] = db.Slot
+		want.Name = db.Name
 		want.Slot, want.Publication, want.Messages, want.PrefixGiven = db.Slot, db.Publication, db.Messages, true
 		db.Outbox[0].Columns = want.Outbox[0].Columns // the profile observe has one more
 		want.Outbox[0].OrderColumn = ""               // the examples let walferry find it
