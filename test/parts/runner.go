@@ -157,7 +157,8 @@ func (r runner) runJob(ctx context.Context, j job) (result, error) {
 	}
 	report := newReport(j, outputs{screen: r.out, file: logFile, verbose: r.verbose || j.part.Verbose})
 	cmd.Dir = filepath.Join(r.root, j.dir)
-	cmd.Env = append(cmd.Environ(), j.environment(r.root)...)
+	cmd.Env = append(cmd.Environ(), "GOTRACEBACK=system") // a crash then prints all goroutines, with the runtime's frames
+	cmd.Env = append(cmd.Env, j.environment(r.root)...)
 	cmd.Stdout = report
 	cmd.Stderr = report
 
