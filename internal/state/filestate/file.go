@@ -38,7 +38,7 @@ func (f File) Read() (*checkpoint.Checkpoint, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer file.Close()
+	defer file.Close() //nolint:errcheck // it is only read
 
 	value, err := input.ReadAtMost(string(f), file, 16<<20, "16MiB")
 	if err != nil {

@@ -53,7 +53,7 @@ func TestEachTenantHasItsOwnWebhookIDs(t *testing.T) {
 		ids := map[string]bool{}
 		for _, e := range endpoint.Events() {
 			ids[e.WebhookID] = true
-			released := "msg_" + window.Digest([]byte("shop"), nil, []byte(e.Topic), []byte(e.Headers["id"]), e.Key, nil, e.Value)
+			released := "msg_" + window.Digest([]byte("shop"), nil, []byte(e.Topic), []byte(e.Headers["id"]), e.Key, []byte("Placed"), e.Value)
 			if got := e.WebhookID == released; got != keepsIDs {
 				t.Errorf("topic %s: the id is that of 0.11.0: %t, want %t", topic, got, keepsIDs)
 			}
