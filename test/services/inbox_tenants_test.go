@@ -203,6 +203,58 @@ func TestEqualEventsAgreeWithTheirRowsAcrossTheUpgrade(t *testing.T) {
 	c.Do(0, "repair --yes", "no row is missing")
 }
 
+func TestATenantsEventsStayDuplicatesAfterAMove(t *testing.T) {
+	t.Parallel()
+	const tenants, topic = 3, "$NAME.all"
+	c := inSchemas(t, tenants, topic)
+	pool := newInbox(t, newDatabase(t, newest, ""))
+	c.Do(0, "init")
+	c.write(0, tenants, 2)
+	c.publish()
+	equal(t, "new events before the move", handleAs(t, pool, "billing", c.records(topic)), 2*tenants)
+
+	// The copy is in another cluster, has another name, and has one more event of each tenant.
+	moved := inSchemas(t, tenants, topic)
+	moved.write(0, tenants, 3)
+	c.entries[0] = strings.Replace(c.entries[0], c.DSN, moved.DSN, 1)
+	c.configure()
+	c.Do(0, "init --backfill --accept-gap")
+	equal(t, "new events after the move", handleAs(t, pool, "billing", c.records(topic)), tenants)
+
+	c.Do(0, "replay --from-table")
+	replayed := c.records("replay." + topic)
+	equal(t, "replayed events", len(replayed), 3*tenants)
+	equal(t, "new events of the replay", handleAs(t, pool, "billing", replayed), 0)
+}
+
+func TestARetriedDeadLetterNamesItsTenant(t *testing.T) {
+	t.Parallel()
+	const tenants, topic = 3, "$NAME.all"
+	c := inSchemas(t, tenants, topic)
+	pool := newInbox(t, newDatabase(t, newest, ""))
+	limitRecords := func(size string) {
+		entry := strings.Replace(c.entries[0], "headers:", "on_poison: dead_letter, headers:", 1)
+		c.Configure(fmt.Sprintf("databases: [%s]\nkafka: {brokers: '%s', max_record: %s}", entry, strings.Join(site.Kafka(t), ","), size))
+	}
+
+	limitRecords("1KiB")
+	c.Do(0, "init")
+	for _, table := range c.tables {
+		c.Exec("INSERT INTO " + table + " (aggregatetype, aggregateid, type, payload) VALUES ('order', '1', 'Placed', to_json(repeat('x', 2000)))")
+	}
+	c.publish()
+
+	limitRecords("100KiB")
+	c.Run().AwaitState("streaming")
+	c.Do(0, "dlq retry", fmt.Sprint(tenants, " published"))
+	equal(t, "new events of the retry", handleAs(t, pool, "billing", c.records(topic)), tenants)
+
+	c.Do(0, "replay --from-table")
+	replayed := c.records("replay." + topic)
+	equal(t, "replayed events", len(replayed), tenants)
+	equal(t, "new events of the replay", handleAs(t, pool, "billing", replayed), 0)
+}
+
 func TestFindShowsTheRecordOfEachTenant(t *testing.T) {
 	t.Parallel()
 	c := inSchemas(t, 3, "$NAME.all")
