@@ -246,6 +246,25 @@ func TestTheTransactionIsNamed(t *testing.T) {
 	}
 }
 
+func TestRareConfirmationsMakeNoYoungTransactionGuilty(t *testing.T) {
+	// The slot keeps the WAL since its last confirmation. A transaction of hidden age begins after 30 s.
+	const begins = 30
+	reports := watch(60, func(second int, s *Sample) {
+		s.Slot.ServerLSN += event.LSN(second) * mib
+		s.Slot.Standbys = replication.Wildcard
+		s.Slot.Accept(s.Slot.ServerLSN)
+		if second >= begins {
+			s.Oldest = &Transaction{XID: "9", PID: 4711, Seconds: float64(second - begins), Grant: "GRANT pg_read_all_stats TO r"}
+		}
+	})
+
+	for age, isNamed := range map[int]bool{10: false, 25: false, 30: true} {
+		if got := reports[(begins+age)/5].HeldBackBy; (got != nil) != isNamed {
+			t.Errorf("at the age of %d s: got %v, want it named: %t", age, got, isNamed)
+		}
+	}
+}
+
 func TestTheLogSaysEachChangeOnce(t *testing.T) {
 	var log bytes.Buffer
 	j := journal{log: zerolog.New(&log)}

@@ -2,6 +2,7 @@ package synchronous
 
 import (
 	"fmt"
+	"os"
 	"strings"
 	"testing"
 	"time"
@@ -11,8 +12,12 @@ import (
 	"github.com/walferry/walferry/internal/testkit/site"
 )
 
-// candidate is what Postgres logs at each confirmation under ANY 1 (*).
-const candidate = `standby "walferry/`
+// countLoggedConfirmations returns how often Postgres has logged that it takes walferry for a standby server.
+func (c *cluster) countLoggedConfirmations() int {
+	log, err := os.ReadFile(c.primary.LogFile())
+	c.Check(err)
+	return strings.Count(string(log), `standby "walferry/`)
+}
 
 func (c *cluster) hasConfirmed(lsn string) bool {
 	return c.Query("SELECT confirmed_flush_lsn >= $1 FROM pg_replication_slots WHERE slot_name = $2", lsn, c.Name) == "true"
@@ -60,7 +65,7 @@ func TestNothingWaitsForARareConfirmation(t *testing.T) {
 			}
 		}
 	}
-	if got, most := strings.Count(c.primary.Log(), candidate), 2+int(time.Since(began).Minutes()); got > most {
+	if got, most := c.countLoggedConfirmations(), 2+int(time.Since(began).Minutes()); got > most {
 		t.Errorf("Postgres has logged %d confirmations, want at most %d", got, most)
 	}
 }
@@ -78,6 +83,10 @@ func TestAConfirmationComesAtOnceIfItIsNeeded(t *testing.T) {
 		"a tenth of the limit": func(c *cluster, _ *site.Process) {
 			c.Check(c.primary.SetConf(c.T.Context(), map[string]string{"max_slot_wal_keep_size": "320MB"}))
 			fill(c, 4)
+		},
+		"max_wal_size": func(c *cluster, _ *site.Process) {
+			c.Check(c.primary.SetConf(c.T.Context(), map[string]string{"min_wal_size": "32MB", "max_wal_size": "32MB"}))
+			fill(c, 6)
 		},
 		"shutdown": func(c *cluster, p *site.Process) {
 			c.Check(c.primary.Stop("fast"))

@@ -204,7 +204,7 @@ func TestCostOfConfirmations(t *testing.T) {
 					}
 				}
 				t.Logf("%d of %d COMMITs have waited over a second; Postgres has logged %d lines about walferry as a standby",
-					slow, commits, strings.Count(c.primary.Log(), candidate))
+					slow, commits, c.countLoggedConfirmations())
 			})
 		}
 	}
