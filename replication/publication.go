@@ -241,7 +241,7 @@ func (c *cataloged) check(p *publication, t Table) error {
 		return hint.Errorf("ALTER PUBLICATION "+name+" SET (publish_via_partition_root = true);",
 			"publication %q would publish the partitions of %s under their own names", p.name, t)
 	case c.persistence == "u":
-		return unlogged(t, "table %s is unlogged", t)
+		return unlogged(t, thenRepair, "table %s is unlogged", t)
 	case c.underRoot:
 		return hint.Errorf("name the partitioned table in outbox.table, instead of its partition",
 			"publication %q publishes the rows of %s under the name of the table that it is a partition of", p.name, t)
@@ -336,7 +336,7 @@ func storageError(root, part Table, partition, foreign bool) error {
 		return hint.Errorf(fmt.Sprintf("ALTER TABLE %s DETACH PARTITION %s;", root, part),
 			"partition %s of %s is a foreign table: its rows are not in the WAL of this server", part, root)
 	}
-	return unlogged(part, "partition %s of %s is unlogged", part, root)
+	return unlogged(part, thenRepair, "partition %s of %s is unlogged", part, root)
 }
 
 // CheckLogged fails for an unlogged table, which Postgres does not add to a publication.
@@ -347,12 +347,17 @@ func CheckLogged(ctx context.Context, conn *pgx.Conn, t Table) error {
 	if err != nil || !isUnlogged {
 		return err
 	}
-	return hint.Errorf(fmt.Sprintf("ALTER TABLE %s SET LOGGED; -- then run `walferry init` again", t), "table %s is unlogged: its rows are not in the WAL", t)
+	return unlogged(t, thenInit, "table %s is unlogged", t)
 }
 
-func unlogged(t Table, format string, args ...any) error {
-	return hint.Errorf(fmt.Sprintf("ALTER TABLE %s SET LOGGED; -- then start walferry: `walferry repair` publishes the rows that the table already has", t),
-		format+": its rows are not in the WAL", args...)
+// The steps that follow once a table is logged.
+const (
+	thenInit   = "then run `walferry init` again"
+	thenRepair = "then start walferry: `walferry repair` publishes the rows that the table already has"
+)
+
+func unlogged(t Table, nextStep, format string, args ...any) error {
+	return hint.Errorf(fmt.Sprintf("ALTER TABLE %s SET LOGGED; -- %s", t, nextStep), format+": its rows are not in the WAL", args...)
 }
 
 // LockedError returns an error saying that a table cannot be read because it or one of its partitions is locked. The error lists the PIDs that hold

@@ -60,8 +60,12 @@ func (s *Slot) RestartLag() int64 { return lag(s.ServerLSN, s.RestartLSN) }
 
 // KeepsMuch reports whether the slot keeps more WAL than rare confirmations may cost: 256 MiB, a tenth of its limit, or max_wal_size.
 func (s *Slot) KeepsMuch() bool {
+	const much = 256 << 20
+
 	kept := s.RestartLag()
-	return kept > 256<<20 || s.KeepLimit >= 0 && kept > s.KeepLimit/10 || s.WALStatus == "extended"
+	exceedsTenthOfLimit := s.KeepLimit >= 0 && kept > s.KeepLimit/10
+	exceedsMaxWALSize := s.WALStatus == "extended"
+	return kept > much || exceedsTenthOfLimit || exceedsMaxWALSize
 }
 
 // ConfirmedLag returns how many bytes of WAL lie after the slot's Position. It measures delivery lag.

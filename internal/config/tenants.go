@@ -12,7 +12,12 @@ import (
 func IsTenantTable(all []Database, db *Database, table string) bool {
 	hasItElsewhere := func(other Database) bool {
 		isListed := slices.ContainsFunc(other.Outbox, func(t Outbox) bool { return t.Table == table })
-		return other.Name != db.Name && (isListed || other.hasPatternFor(table)) && !sameLocation(*db, other)
+		if !isListed && !other.hasPatternFor(table) {
+			return false
+		}
+
+		isSameDatabase := other.Name == db.Name || sameLocation(*db, other)
+		return !isSameDatabase
 	}
 	return db.hasPatternFor(table) || slices.ContainsFunc(all, hasItElsewhere)
 }

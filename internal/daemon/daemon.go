@@ -566,13 +566,9 @@ func plan(members []*member, cfg *config.Config) []step {
 		s := &steps[i]
 		s.db = db
 		if at := slices.IndexFunc(members, func(m *member) bool { return m.db.Name == db.Name }); at >= 0 {
-			s.old, s.changes = members[at], members[at].changes(cfg, db)
-			if !slices.Equal(config.TenantTables(s.old.cfg.Databases, &s.old.db), config.TenantTables(cfg.Databases, &db)) {
-				s.restart = "the databases that have a table of the same name have changed"
-			}
-			if !s.old.running() {
-				s.restart = "it had ended"
-			}
+			s.old = members[at]
+			s.changes = s.old.changes(cfg, db)
+			s.restart = s.old.restartReason(cfg, db)
 		}
 	}
 	share := func(s step) float64 {

@@ -3,6 +3,7 @@ package daemon
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -92,6 +93,20 @@ func (m *member) changes(cfg *config.Config, db config.Database) []string {
 		keys = append(keys, key)
 	}
 	return keys
+}
+
+// restartReason says why the member must start again even if none of its keys has changed, or returns "".
+func (m *member) restartReason(cfg *config.Config, db config.Database) string {
+	if !m.running() {
+		return "it had ended"
+	}
+
+	before := config.TenantTables(m.cfg.Databases, &m.db)
+	now := config.TenantTables(cfg.Databases, &db)
+	if !slices.Equal(before, now) {
+		return "the databases that have a table of the same name have changed"
+	}
+	return ""
 }
 
 const (

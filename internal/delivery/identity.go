@@ -64,8 +64,9 @@ func NewNamer(db database.DB) *Namer {
 	}
 
 	for _, entry := range db.Entries {
-		n.elsewhere[entry.Name] = entry.Name != n.database
+		n.elsewhere[entry.Name] = true
 	}
+	delete(n.elsewhere, n.database)
 	for _, entry := range db.Neighbours() {
 		delete(n.elsewhere, entry.Name)
 	}
@@ -100,7 +101,10 @@ func (n *Namer) Ours(m *route.Message) bool {
 	database, named := m.Header(event.HeaderDatabase)
 	table, _ := m.Header(event.HeaderTable)
 	entry, _, _ := bytes.Cut(table, []byte("/"))
-	return hasID && (!named || string(database) == n.database) && !n.elsewhere[string(entry)]
+
+	namesOtherDatabase := named && string(database) != n.database
+	namesOtherTenant := n.elsewhere[string(entry)]
+	return hasID && !namesOtherDatabase && !namesOtherTenant
 }
 
 // Value returns the part of a message's value that its row determines.

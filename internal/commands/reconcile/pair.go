@@ -128,7 +128,12 @@ func (e *group) record(k *record) error {
 // is a row that only has more headers: see noteHeaders. If there is none, it returns another row with k's event id, and
 // false. It returns nil if no row may own k.
 func (e *group) match(k *record) (t *groupRow, same bool) {
-	isBetter := func(r *groupRow) bool { return r.mayOwn(k) && (t == nil || (t.matched && !r.matched)) }
+	isBetter := func(r *groupRow) bool {
+		isFirst := t == nil
+		replacesMatched := !isFirst && t.matched && !r.matched
+		return r.mayOwn(k) && (isFirst || replacesMatched)
+	}
+
 	for i := range e.rows {
 		r := &e.rows[i]
 		if r.content == k.content && isBetter(r) {

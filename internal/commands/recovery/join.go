@@ -89,12 +89,12 @@ type writes struct {
 
 // pair gives a row of a table one of the writes, and reports whether there was one. A replay comes last,
 // because its original may be among the records that name no table.
-func (w writes) pair(table uint16) bool {
-	isReplayed := w.replays[table] || w.replays[delivery.AnyTable]
-	delete(w.replays, table)
+func (w writes) pair(from uint16) bool {
+	isReplayed := w.replays[from] || w.replays[delivery.AnyTable]
+	delete(w.replays, from)
 	delete(w.replays, delivery.AnyTable)
 
-	for _, t := range [...]uint16{table, delivery.AnyTable} {
+	for _, t := range [...]uint16{from, delivery.AnyTable} {
 		if w.originals[t] > 0 {
 			w.originals[t]--
 			return true
@@ -118,15 +118,15 @@ func (j join) unpaired(visit func(at place, needs byte) error) error {
 		}
 
 		side, needs := entry[identityBytes], entry[needsAt]
-		table := binary.BigEndian.Uint16(entry[tableAt:])
+		from := binary.BigEndian.Uint16(entry[tableAt:])
 		switch {
 		case side == original:
 			if !bytes.Equal(entry[:tableAt], last[:tableAt]) {
-				left.originals[table]++
+				left.originals[from]++
 			}
 		case side == replayed:
-			left.replays[table] = true
-		case !left.pair(table) && needs != nothing:
+			left.replays[from] = true
+		case !left.pair(from) && needs != nothing:
 			if err := visit(place(entry[needsAt-placeBytes:]), needs); err != nil {
 				return err
 			}
