@@ -39,10 +39,10 @@ var ofAudit = []mutant{
 		says:    "rows are counted",
 	},
 	{
-		name:    "wider-pattern-makes-tables-new",
-		repeats: "the history of a table that an edit has added is reported as unsent",
+		name:    "returning-table-is-new",
+		repeats: "the rows that a former entry has sent are reported as unsent",
 		edits:   []edit{{"internal/source/history/memory.go", "p.Until == 0 && matchesAny(p.Tables, name)", "true"}},
-		checker: checker{"./internal/source/history", "TestWhichTablesAreNew"},
+		checker: checker{"./internal/source/history", "TestATableThatReturnsUnderAPatternIsNotNew"},
 		says:    "got the new tables",
 	},
 	{

@@ -42,6 +42,19 @@ func TestWhichTablesAreNew(t *testing.T) {
 	}
 }
 
+// The memory may have forgotten the table of a former entry, whose rows were sent.
+func TestATableThatReturnsUnderAPatternIsNotNew(t *testing.T) {
+	_, values := session(nil, outbox("former.outbox", "id", "id"), "1", 10, nil)
+	_, values = session(values, outbox("t*.outbox", "id", "id"), "1", 20, nil)
+	m := New(outbox("*.outbox", "id", "id"), "k")
+	m.Load(values)
+
+	p := publicationOf(listed{1, "former.outbox", "11/1"}, listed{2, "wider.outbox", "12/1"})
+	if got, want := fmt.Sprint(m.NewTables(p)), "map[2:wider.outbox]"; got != want {
+		t.Errorf("got the new tables %s, want %s", got, want)
+	}
+}
+
 func TestWhichTablesAreReplaced(t *testing.T) {
 	for name, c := range map[string]struct {
 		entry string
