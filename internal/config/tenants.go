@@ -11,8 +11,7 @@ import (
 // matches it, or another database among all has a table of that name.
 func IsTenantTable(all []Database, db *Database, table string) bool {
 	hasItElsewhere := func(other Database) bool {
-		isListed := slices.ContainsFunc(other.Outbox, func(t Outbox) bool { return t.Table == table })
-		if !isListed && !other.hasPatternFor(table) {
+		if !other.lists(table) && !other.hasPatternFor(table) {
 			return false
 		}
 
@@ -30,6 +29,16 @@ func TenantTables(all []Database, db *Database) (tables []string) {
 		}
 	}
 	return tables
+}
+
+// lists uses no ContainsFunc, which would copy each of thousands of large entries.
+func (db *Database) lists(table string) bool {
+	for i := range db.Outbox {
+		if db.Outbox[i].Table == table {
+			return true
+		}
+	}
+	return false
 }
 
 func (db *Database) hasPatternFor(table string) bool {

@@ -364,7 +364,7 @@ func (s *search) matches(k *broker.Stored) bool {
 
 func (s *search) keep(k *broker.Stored) {
 	e, record := s.event, Record{Topic: k.Topic, Partition: k.Partition, Offset: k.Offset, Time: k.Time.UTC()}
-	if at, ok := k.Position(s.DB.RouteConfig().PositionHeader); ok {
+	if at, ok := k.Position(s.DB.Kafka.PositionHeader); ok {
 		record.Position = at.String()
 	}
 	if e.Topic == "" {
