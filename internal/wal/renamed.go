@@ -67,8 +67,7 @@ func (w *schemaWatch) catalogChanged(before, now *replication.Publication) {
 // is no outbox table. The caller holds the lock.
 func (w *schemaWatch) compare(oid uint32, name string) {
 	db := w.coverage.DB
-	isNamed := slices.ContainsFunc(db.Database.Outbox, func(t config.Outbox) bool { return t.Table == name })
-	if name == "" || isNamed {
+	if name == "" || db.Database.Lists(name) {
 		return
 	}
 	for _, t := range w.described[oid] {
